@@ -13,7 +13,7 @@ func addConntrackFlags(fs *flag.FlagSet, limits *conntrack.Limits) {
 	fs.Func("conntrack-max-per-core", "maximum `number` of conntrack entries per CPU"+zeroHint+"; default: 32768",
 		optionalSetter(&limits.MaxPerCore, kubeproxy.ParseCount))
 	fs.Func("conntrack-min", "minimum `number` of conntrack entries, regardless of the CPU count; default: 131072",
-		optionalSetter(&limits.Min, kubeproxy.ParseCount))
+		optionalSetter(&limits.MinEntries, kubeproxy.ParseCount))
 	fs.Func("conntrack-tcp-timeout-established", "conntrack `timeout` for idle TCP connections"+zeroHint+"; default: "+
 		"24h", optionalSetter(&limits.EstablishedTimeout, kubeproxy.ParseTimeout))
 	fs.Func("conntrack-tcp-timeout-close-wait",

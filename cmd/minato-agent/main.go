@@ -93,7 +93,7 @@ func run(ctx context.Context, args []string) error {
 		return agent.CheckStarted(cfg.StateDir)
 	}
 
-	if err := cfg.Proxy.Settings.Validate(); err != nil {
+	if err := cfg.Proxy.KubeProxySettings.Validate(); err != nil {
 		return err
 	}
 	if err := cfg.ValidateTakeOver(); err != nil {
@@ -109,10 +109,10 @@ func run(ctx context.Context, args []string) error {
 func recordExplicitFlags(fs *flag.FlagSet, cfg *agent.Config) {
 	given := givenFlags(fs)
 	cfg.ComponentsExplicit = given["components"]
-	cfg.LocalhostExplicit = given["localhost-nodeports"]
-	if !cfg.LocalhostExplicit && cfg.Proxy.Settings.NodePorts.IncludesLoopback() {
+	cfg.LocalhostNodePortsExplicit = given["localhost-nodeports"]
+	if !cfg.LocalhostNodePortsExplicit && cfg.Proxy.KubeProxySettings.NodePortAddresses.IncludesLoopback() {
 		cfg.Proxy.LocalhostNodePorts = true
-		cfg.LocalhostExplicit = true
+		cfg.LocalhostNodePortsExplicit = true
 	}
 
 	cfg.MetricsAddrExplicit = given["metrics-address"]
@@ -175,7 +175,7 @@ func newFlagSet(cfg *agent.Config) *flag.FlagSet {
 	fs.Var(pathValue{&cfg.HeartbeatKeyFile, flagfile.ExpandFilePath}, "heartbeat-key-file",
 		"`file` with the heartbeat key that all agents share. With heartbeats, connections and LoadBalancer IPs avoid a "+
 			"failed node after one second")
-	fs.Var(pathValue{&cfg.ControllerDir, flagfile.ExpandPath}, "controller-dir",
+	fs.Var(pathValue{&cfg.ControllerSecretDir, flagfile.ExpandPath}, "controller-dir",
 		"`directory` where the Secret minato-shared is mounted. With it, the agents leave cluster-wide work to the "+
 			"controller")
 	addIngressFlags(fs, cfg)
@@ -183,8 +183,8 @@ func newFlagSet(cfg *agent.Config) *flag.FlagSet {
 	fs.TextVar(&cfg.MetricsAddr, "metrics-address", netip.AddrFrom4([4]byte{127, 0, 0, 1}),
 		"`address` to serve /metrics on, port 10249; 0.0.0.0 and :: stand for all addresses")
 
-	cfg.Proxy.Settings = new(model.KubeProxySettings)
-	addProxyFlags(fs, cfg.Proxy.Settings)
+	cfg.Proxy.KubeProxySettings = new(model.KubeProxySettings)
+	addProxyFlags(fs, cfg.Proxy.KubeProxySettings)
 	cfg.Proxy.Conntrack = new(conntrack.Limits)
 	addConntrackFlags(fs, cfg.Proxy.Conntrack)
 	fs.BoolVar(&cfg.Proxy.LocalhostNodePorts, "localhost-nodeports", false,

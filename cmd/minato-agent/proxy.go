@@ -28,7 +28,7 @@ func addProxyFlags(fs *flag.FlagSet, s *model.KubeProxySettings) {
 		`Node's first IP of each family), "localhost" and "all"; default: all addresses`,
 		func(list string) (err error) {
 			nodePorts = append(nodePorts, splitList(list)...)
-			s.NodePorts, err = model.ParseNodePortAddresses(nodePorts)
+			s.NodePortAddresses, err = model.ParseNodePortAddresses(nodePorts)
 			return err
 		})
 

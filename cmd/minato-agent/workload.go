@@ -41,7 +41,7 @@ func addWorkloadFlags(fs *flag.FlagSet, w *agent.WorkloadConfig) {
 
 	fs.BoolVar(&w.IngressPods.UseHostPorts, "ingress-host-ports", false,
 		"the pods of --workload=ingress use the host ports 80 and 443")
-	fs.BoolVar(&w.ClaimQueries, "claim-queries", false,
+	fs.BoolVar(&w.LabelForDNSService, "claim-queries", false,
 		"let a pod of --workload=dns label itself k8s-app=kube-dns at startup, unless another DNS server has that label")
 	fs.BoolVar(&w.WatchPods, "dns-watch-pods", false,
 		`let a pod of --workload=dns watch all pods, for "pods verified" in the Corefile`)
@@ -129,9 +129,9 @@ func newPodConfig(cfg agent.Config) (workload.Config, error) {
 
 	if cfg.Workload.Name == "dns" {
 		pod.DNS = &workload.DNSConfig{
-			AllowedClients: cfg.DNS.AllowedClients,
-			ClaimQueries:   cfg.Workload.ClaimQueries,
-			WatchPods:      cfg.Workload.WatchPods,
+			AllowedClients:     cfg.DNS.AllowedClients,
+			LabelForDNSService: cfg.Workload.LabelForDNSService,
+			WatchPods:          cfg.Workload.WatchPods,
 		}
 		return pod, nil
 	}
@@ -165,7 +165,7 @@ func newPodConfig(cfg agent.Config) (workload.Config, error) {
 func newControllerConfig(cfg agent.Config) (c *workload.ControllerConfig, err error) {
 	c = &workload.ControllerConfig{
 		NodeName:       cfg.NodeName,
-		Dir:            agentsecret.Dir(cfg.ControllerDir),
+		SecretDir:      agentsecret.Dir(cfg.ControllerSecretDir),
 		MetalLBMetrics: cfg.MetalLBMetrics,
 	}
 	if cfg.Components.LoadBalancer {

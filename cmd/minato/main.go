@@ -9,7 +9,7 @@ import (
 )
 
 func main() {
-	if plugin.IsInvocation(os.Args[0]) { // containerd runs this binary as the CNI plugin if no separate one was embedded
+	if plugin.IsPluginName(os.Args[0]) { // containerd runs this binary as the CNI plugin if no separate one was embedded
 		os.Exit(plugin.Main(os.Args[0], os.Getenv, os.Stdin, os.Stdout))
 	}
 	os.Exit(cli.Main(os.Args[0], os.Args[1:]))

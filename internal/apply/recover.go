@@ -16,7 +16,7 @@ type Resetter interface {
 
 // Isolator is a Source that can quarantine the objects that make planning panic. source.Builder implements it.
 type Isolator interface {
-	Isolate(good *model.Snapshot, plan model.Planner)
+	QuarantinePanickingObjects(good *model.Snapshot, plan model.Planner)
 }
 
 // component is a Programmer or a Publisher.
@@ -49,7 +49,7 @@ func (l *Loop) quarantineIfPanicked(snapshot *model.Snapshot) {
 		return
 	}
 	if isolator, ok := l.cfg.Source.(Isolator); ok && l.cfg.Plan != nil {
-		isolator.Isolate(l.lastGoodSnapshot, plannerForNode(l.cfg.Plan, l.view))
+		isolator.QuarantinePanickingObjects(l.lastGoodSnapshot, plannerForNode(l.cfg.Plan, l.view))
 	}
 }
 

@@ -139,7 +139,7 @@ func TestACorefileThatPanicsIsSetAsideAndTheLastSettingsStay(t *testing.T) {
 			now, e := b.Current(), board.Entries()[0]
 			all, err := metrics.Gather()
 			if err != nil || s.ttl != step.want || all[0].Metric[0].Gauge.GetValue() != step.aside || e.Error != "" ||
-				e.Applied != now.Revision {
+				e.AppliedRevision != now.Revision {
 				t.Errorf("step %d: TTL %d, metrics %v (%v), entry %+v", i, s.ttl, all, err, e)
 			}
 			if step.aside > 0 && !strings.HasPrefix(now.Quarantined[0].String(), "ConfigMap kube-system/coredns is set aside") {

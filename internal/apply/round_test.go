@@ -36,7 +36,7 @@ func board(l *Loop) string {
 	var lines []string
 	for _, e := range l.cfg.Board.Entries() {
 		line := e.Component
-		if e.Error == "" && e.Applied == e.Seen {
+		if e.Error == "" && e.AppliedRevision == e.AttemptedRevision {
 			line += " ok"
 		}
 		lines = append(lines, strings.TrimSpace(line+" "+e.Error))

@@ -41,7 +41,7 @@ func doctorCommand(o *options) *cobra.Command {
 		if configUnreadable {
 			findings = markChecksNeedingRoot(findings, inst, opts.RootCommand)
 		}
-		if opts.Running {
+		if opts.InstanceRunning {
 			findings = append(findings, doctor.InstanceFindings(c.Context(), inst.ControlSocket())...)
 		}
 		return findings, nil
@@ -72,10 +72,10 @@ func doctorInputs(inst instance.Instance, cfg instance.Config) (doctor.Host, doc
 		Network: run.NetworkConfig(inst, cfg, slog.New(slog.DiscardHandler)),
 	}
 	opts := doctor.Options{
-		StateDir:   inst.StateDir,
-		APIPort:    cfg.APIPort,
-		HostIsNode: cfg.HostIsNode,
-		Running:    client.IsRunning(inst),
+		StateDir:        inst.StateDir,
+		APIPort:         cfg.APIPort,
+		HostIsNode:      cfg.HostIsNode,
+		InstanceRunning: client.IsRunning(inst),
 	}
 	return host, opts
 }

@@ -88,7 +88,7 @@ func deleteCommand(o *options) *cobra.Command {
 			}
 
 			// Warn if the nftables files that are loaded at boot still contain copies of minato's tables.
-			savedTables, _ := doctor.CheckSavedTables(c.Context(), doctor.Host{}, doctor.Options{})
+			savedTables, _ := doctor.CheckSavedNFTables(c.Context(), doctor.Host{}, doctor.Options{})
 			if savedTables.Fix != "" {
 				fmt.Fprintf(c.ErrOrStderr(), "warning: %s\n  %s\n", savedTables.Message, savedTables.Fix)
 			}

@@ -27,8 +27,8 @@ func checkRegistryHosts(dir, savedDir string) error {
 	}
 
 	var errs []error
-	for _, problem := range registries.Check(dir) {
-		if problem.Broken {
+	for _, problem := range registries.CheckSettings(dir) {
+		if problem.BreaksPulls {
 			errs = append(errs, fmt.Errorf("--registry-hosts: %w", problem.Err))
 		}
 	}
@@ -36,7 +36,7 @@ func checkRegistryHosts(dir, savedDir string) error {
 }
 
 func warnAboutRegistryHosts(w io.Writer, dir string) {
-	for _, problem := range registries.Check(dir) {
+	for _, problem := range registries.CheckSettings(dir) {
 		fmt.Fprintln(w, "minato:", problem)
 	}
 }

@@ -13,7 +13,7 @@ import (
 // rememberedFlags returns the flags that still apply from an earlier start, although they were not given this time.
 func rememberedFlags(cfg instance.Config, given func(flag string) bool) (flags []string) {
 	// Default values are not worth reporting. Find them by building a default configuration with the same IP families.
-	defaultCfg := instance.Config{Kubeconfig: kubeconfigPath(""), NetworkPolicy: netpol.Enforce}
+	defaultCfg := instance.Config{Kubeconfig: kubeconfigPath(""), NetworkPolicyMode: netpol.Enforce}
 	for _, f := range cfg.Families {
 		defaultCfg.Families = append(defaultCfg.Families, instance.Family{IPv6: f.IPv6})
 	}
@@ -105,9 +105,9 @@ func flagsForConfig(cfg instance.Config) (flags []string) {
 		flags = append(flags, "--gateway-api=false")
 	}
 
-	add("network-policy", string(cfg.NetworkPolicy))
+	add("network-policy", string(cfg.NetworkPolicyMode))
 	add("lan-access", fmt.Sprint(cfg.LANAccess))
-	add("publish", fmt.Sprint(cfg.Publish))
+	add("publish", fmt.Sprint(cfg.PublishPorts))
 	add("lan-zone", cfg.LANZone)
 	add("registry-port", fmt.Sprint(cfg.RegistryPort))
 	if cfg.EventTTL != 0 {

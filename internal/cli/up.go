@@ -215,11 +215,11 @@ func newUpCommand(f *upFlags) *cobra.Command {
 		"addresses of load balancers that send the PROXY protocol to Ingresses and Gateways (default: none)")
 	flags.BoolVar(&f.gatewayAPI, "gateway-api", true,
 		"install the CRDs of the Gateway API and the GatewayClass minato; --gateway-api=false leaves them out")
-	flags.Var(client.SingleValue(&f.cfg.NetworkPolicy, "", netpol.ParseMode), "network-policy",
+	flags.Var(client.SingleValue(&f.cfg.NetworkPolicyMode, "", netpol.ParseMode), "network-policy",
 		"NetworkPolicy mode: enforce, audit or off (default: enforce; audit if an earlier release has stored some)")
 	flags.BoolVar(&f.cfg.LANAccess, "lan-access", false,
 		"allow other machines to reach LoadBalancer IPs, NodePorts and the API through this machine")
-	flags.BoolVar(&f.cfg.Publish, "publish", false,
+	flags.BoolVar(&f.cfg.PublishPorts, "publish", false,
 		"serve the API, HTTP and HTTPS at this machine's addresses, for the published ports of a container")
 	flags.Var(client.SingleValue(&f.cfg.LANZone, "", instance.ParseZone), "lan-zone",
 		"answer the LAN's DNS queries for Ingresses, Gateways and load balancers in ZONE[:PORT], such as home.arpa")

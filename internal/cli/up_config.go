@@ -126,9 +126,9 @@ func (f *upFlags) applyTo(cfg *instance.Config, given func(flag string) bool) er
 	setIf(given("trusted-proxies"), &cfg.Ingress.TrustedProxies, f.cfg.Ingress.TrustedProxies)
 	setIf(given("proxy-protocol"), &cfg.Ingress.ProxyProtocol, f.cfg.Ingress.ProxyProtocol)
 	setIf(given("gateway-api"), &cfg.NoGatewayAPI, !f.gatewayAPI)
-	setIf(given("network-policy"), &cfg.NetworkPolicy, f.cfg.NetworkPolicy)
+	setIf(given("network-policy"), &cfg.NetworkPolicyMode, f.cfg.NetworkPolicyMode)
 	setIf(given("lan-access"), &cfg.LANAccess, f.cfg.LANAccess)
-	setIf(given("publish"), &cfg.Publish, f.cfg.Publish)
+	setIf(given("publish"), &cfg.PublishPorts, f.cfg.PublishPorts)
 	setIf(given("lan-zone"), &cfg.LANZone, f.cfg.LANZone)
 	setIf(given("registry-port"), &cfg.RegistryPort, f.cfg.RegistryPort)
 	setIf(given("certificate-lifetime"), &cfg.CertificateLifetime, f.cfg.CertificateLifetime)
@@ -181,7 +181,7 @@ func (f *upFlags) completeConfig(cfg *instance.Config, saved instance.Config, ro
 	if cfg.HostIsNode && slices.Equal(cfg.LoadBalancerRanges, saved.LoadBalancerRanges) {
 		return nil // do not fail on an unchanged range after a network change; status and Events report that
 	}
-	return cfg.CheckLoadBalancer(routers)
+	return cfg.CheckLoadBalancerRanges(routers)
 }
 
 func immutableFlagError(inst instance.Instance, flag string) error {

@@ -120,7 +120,7 @@ func (t *Table) dnsServiceAddrs() []netip.Addr {
 	if records, ok := t.recordOverrides[name]; ok {
 		return records.addrsOf(t.zone.serviceWireName(name))
 	}
-	return t.base.Service(name).ClusterAddrs()
+	return t.base.Service(name).ClusterIPsOrNil()
 }
 
 // setNameserver writes the NS record of the zone and the addresses of ns.dns.DOMAIN. The NS record points to the DNS
@@ -246,7 +246,7 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 
 		t.replaceRecords(edit, change.name.Namespace, change.served, change.desired)
 		if change.name == t.zone.dnsService { // the zone's NS record includes the DNS Service's addresses
-			t.setNameserver(edit, change.new.ClusterAddrs())
+			t.setNameserver(edit, change.new.ClusterIPsOrNil())
 		}
 	}
 

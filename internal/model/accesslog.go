@@ -9,9 +9,9 @@ type AccessLog struct {
 	Escape          LogEscape
 	SkipURLs        []*regexp.Regexp // requests are not logged if their path and query match
 	LogUnknownHosts bool             // also log requests for hosts that no Ingress serves
-	// UsesBackendHeaders is true if Format refers to headers of the backend's response. UsesSentHeaders is true if it
-	// refers to headers of the response that is sent to the client.
-	UsesBackendHeaders, UsesSentHeaders bool
+	// LogsBackendResponseHeaders is true if Format refers to headers of the backend's response. LogsClientResponseHeaders
+	// is true if it refers to headers of the response that is sent to the client.
+	LogsBackendResponseHeaders, LogsClientResponseHeaders bool
 }
 
 // LogEscape says how the values of variables are escaped in the access log.

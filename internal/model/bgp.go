@@ -32,7 +32,7 @@ type BGPSession struct {
 	PeerASN  uint32     `json:"PeerASN"`  // 0 accepts any AS number except LocalASN
 	RouterID netip.Addr `json:"RouterID"` // if invalid, it is derived from the node's addresses
 
-	Hold         time.Duration `json:"Hold"` // if 0, no keepalives are sent or expected
+	HoldTime     time.Duration `json:"Hold"` // if 0, no keepalives are sent or expected
 	Keepalive    time.Duration `json:"Keepalive"`
 	ConnectRetry time.Duration `json:"ConnectRetry"` // maximum delay between connection attempts; 0 uses the default
 	Password     Password      `json:"-"`
@@ -48,9 +48,9 @@ type Password string
 // Format implements fmt.Formatter. It prints a placeholder instead of the password.
 func (Password) Format(f fmt.State, _ rune) { fmt.Fprint(f, "(hidden)") }
 
-// Negotiated returns s without the two timers that the peer never learns. Changing any remaining setting requires a new
-// session.
-func (s BGPSession) Negotiated() BGPSession {
+// WithoutLocalTimers returns s without the two timers that the peer never learns. Changing any remaining setting
+// requires a new session.
+func (s BGPSession) WithoutLocalTimers() BGPSession {
 	s.Keepalive = 0
 	s.ConnectRetry = 0
 	return s
@@ -74,26 +74,26 @@ func (s *BGPSession) Remote() string {
 
 // BFDProfile holds the BFD timers with which a node and its peer detect each other's failure.
 type BFDProfile struct {
-	Name       string        `json:"Name"`
-	Receive    time.Duration `json:"Receive"`
-	Transmit   time.Duration `json:"Transmit"`
-	Multiplier uint8         `json:"Multiplier"`
-	Passive    bool          `json:"Passive"`    // the node waits for the peer's first packet
-	MinimumTTL uint8         `json:"MinimumTTL"` // minimum TTL of packets from a multi-hop peer
+	Name             string        `json:"Name"`
+	ReceiveInterval  time.Duration `json:"Receive"`
+	TransmitInterval time.Duration `json:"Transmit"`
+	Multiplier       uint8         `json:"Multiplier"`
+	Passive          bool          `json:"Passive"`    // the node waits for the peer's first packet
+	MinimumTTL       uint8         `json:"MinimumTTL"` // minimum TTL of packets from a multi-hop peer
 }
 
 // BGPAdvertisement says which nodes advertise the addresses of a pool to which peers, and with which attributes.
 type BGPAdvertisement struct {
-	Name             string      `json:"Name"`
-	Services         Selectors   `json:"Services"` // selects the Services whose addresses are advertised
-	Nodes            Selectors   `json:"Nodes"`
-	Peers            []string    `json:"Peers"`     // peer names; empty means all peers
-	Length4          int         `json:"Length4"`   // aggregation length for IPv4
-	Length6          int         `json:"Length6"`   // aggregation length for IPv6
-	LocalPref        uint32      `json:"LocalPref"` // iBGP only; 0 means not set
-	Prepend          int         `json:"Prepend"`   // eBGP only: how often the node's AS number is repeated
-	Communities      []uint32    `json:"Communities"`
-	LargeCommunities [][3]uint32 `json:"LargeCommunities"`
+	Name                string      `json:"Name"`
+	Services            Selectors   `json:"Services"` // selects the Services whose addresses are advertised
+	Nodes               Selectors   `json:"Nodes"`
+	Peers               []string    `json:"Peers"`     // peer names; empty means all peers
+	AggregationLengthV4 int         `json:"Length4"`   // aggregation length for IPv4
+	AggregationLengthV6 int         `json:"Length6"`   // aggregation length for IPv6
+	LocalPref           uint32      `json:"LocalPref"` // iBGP only; 0 means not set
+	ASPathPrependCount  int         `json:"Prepend"`   // eBGP only: how often the node's AS number is repeated
+	Communities         []uint32    `json:"Communities"`
+	LargeCommunities    [][3]uint32 `json:"LargeCommunities"`
 }
 
 // AppliesToPeer reports whether the advertisement is meant for a peer.
@@ -138,9 +138,9 @@ func (p *Pool) AggregatePrefix(addr netip.Addr, length int) netip.Prefix {
 
 func (a *BGPAdvertisement) writeText(w io.Writer) {
 	fmt.Fprintf(w, "    bgp %s services=(%s) nodes=(%s) peers=%v lengths=%d,%d", a.Name, a.Services, a.Nodes, a.Peers,
-		a.Length4, a.Length6)
+		a.AggregationLengthV4, a.AggregationLengthV6)
 	writeIf(w, a.LocalPref != 0, " local-pref=%d", a.LocalPref)
-	writeIf(w, a.Prepend != 0, " prepend=%d", a.Prepend)
+	writeIf(w, a.ASPathPrependCount != 0, " prepend=%d", a.ASPathPrependCount)
 
 	for _, c := range a.Communities {
 		fmt.Fprintf(w, " %d:%d", c>>16, c&0xffff)
@@ -154,7 +154,7 @@ func (a *BGPAdvertisement) writeText(w io.Writer) {
 func (p *BGPPeer) writeText(w io.Writer) {
 	s := &p.Session
 	fmt.Fprintf(w, "  peer %s %s port=%d as=%d local-as=%d hold=%s keepalive=%s", p.Name, s.Remote(), s.Port, s.PeerASN,
-		s.LocalASN, s.Hold, s.Keepalive)
+		s.LocalASN, s.HoldTime, s.Keepalive)
 
 	writeIf(w, p.Nodes != nil, " nodes=(%s)", p.Nodes)
 	writeIf(w, s.Source.IsValid(), " source=%s", s.Source)
@@ -167,7 +167,8 @@ func (p *BGPPeer) writeText(w io.Writer) {
 	writeIf(w, s.DualStack, " %s", "dual-stack")
 
 	if b := p.BFD; b != nil {
-		fmt.Fprintf(w, " bfd=%s receive=%s transmit=%s multiplier=%d minimum-ttl=%d", b.Name, b.Receive, b.Transmit,
+		fmt.Fprintf(w, " bfd=%s receive=%s transmit=%s multiplier=%d minimum-ttl=%d", b.Name,
+			b.ReceiveInterval, b.TransmitInterval,
 			b.Multiplier, b.MinimumTTL)
 		writeIf(w, b.Passive, " %s", "passive")
 	}

@@ -29,11 +29,11 @@ func (c *ProxyConfig) IsServedAt(class string) bool {
 // ClientTimeouts holds the settings of an IngressClass for client connections. A zero duration selects the proxy's
 // default.
 type ClientTimeouts struct {
-	Idle         time.Duration // maximum wait between two requests
-	Header       time.Duration // time limit for reading all request headers
-	Body         time.Duration // maximum pause while the client sends a request body
-	ProxyHeader  time.Duration // time limit for reading the PROXY protocol header
-	DisableHTTP2 bool
+	Idle                time.Duration // maximum wait between two requests
+	Header              time.Duration // time limit for reading all request headers
+	Body                time.Duration // maximum pause while the client sends a request body
+	ProxyProtocolHeader time.Duration // time limit for reading the PROXY protocol header
+	DisableHTTP2        bool
 }
 
 // The defaults for ClientTimeouts. They match ingress-nginx.

@@ -17,9 +17,9 @@ const (
 // CodeDoc describes one Code.
 type CodeDoc struct {
 	Code Code
-	// ChangedBy lists the kinds of objects that could make the finding a false alarm, if some of them were not read.
-	ChangedBy UnreadKinds
-	Meaning   string
+	// DependsOnUnread lists the kinds of objects that could make the finding a false alarm, if some of them were not read.
+	DependsOnUnread UnreadKinds
+	Meaning         string
 }
 
 // CodeGroup is one section of the reference documentation for findings.

@@ -21,10 +21,10 @@ type Connection struct {
 	ID uint32 // assigned by conntrack or by the HTTP proxy
 
 	// The remaining fields are not set for connections of the HTTP proxy.
-	Via                                Frontend
+	ServiceFrontend                    Frontend
 	Client, Frontend, TranslatedClient netip.AddrPort
 	Established                        bool // TCP only: the backend has answered the SYN
-	Inherited                          bool // left behind by a deleted Service that had the same ClusterIP
+	PredatesService                    bool // left behind by a deleted Service that had the same ClusterIP
 }
 
 // CloseReason says why minato closes a connection. The values are used as metric labels.

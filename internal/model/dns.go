@@ -10,9 +10,9 @@ import (
 
 // DNSConfig is the user's DNS configuration in its raw form. Package corefile parses it.
 type DNSConfig struct {
-	Corefile   string            `json:"Corefile"`
-	Custom     map[string]string `json:"Custom"` // additional files, by file name
-	ConfigMaps map[string]string `json:"Maps"`   // the ConfigMap that contains each file, by file name
+	Corefile    string            `json:"Corefile"`
+	CustomFiles map[string]string `json:"Custom"` // additional files, by file name
+	ConfigMaps  map[string]string `json:"Maps"`   // the ConfigMap that contains each file, by file name
 }
 
 // DNSProblem describes a part of a DNSConfig that was rejected or has no effect.
@@ -38,12 +38,12 @@ func (c *DNSConfig) Equal(other *DNSConfig) bool {
 		return false
 	}
 	return c.Corefile == other.Corefile &&
-		maps.Equal(c.Custom, other.Custom) &&
+		maps.Equal(c.CustomFiles, other.CustomFiles) &&
 		maps.Equal(c.ConfigMaps, other.ConfigMaps)
 }
 
 func (c *DNSConfig) writeText(w io.Writer) {
-	fmt.Fprintf(w, "dns corefile=%d bytes custom=%v\n", len(c.Corefile), slices.Sorted(maps.Keys(c.Custom)))
+	fmt.Fprintf(w, "dns corefile=%d bytes custom=%v\n", len(c.Corefile), slices.Sorted(maps.Keys(c.CustomFiles)))
 }
 
 // SetDNS records the DNS configuration, which is nil if there is none. It keeps the old pointer if the content is

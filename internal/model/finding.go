@@ -10,11 +10,11 @@ import (
 type Finding struct {
 	Code  Code
 	Cause ObjectRef // for example the missing Service or the older Ingress; may be zero
-	// Shared is true if the software that minato replaces, such as ingress-nginx, has the same problem. If it is false,
-	// the problem counts as a difference that migrating would introduce.
-	Shared bool
-	Text   string
-	Fix    string // the change that most likely resolves the problem; may be empty
+	// AlsoInReplaced is true if the software that minato replaces, such as ingress-nginx, has the same problem. If it is
+	// false, the problem counts as a difference that migrating would introduce.
+	AlsoInReplaced bool
+	Text           string
+	Fix            string // the change that most likely resolves the problem; may be empty
 }
 
 // FormatText formats the text of every Finding. A test replaces it to prove that no decision depends on the wording.
@@ -38,7 +38,7 @@ func (c Code) Finding(text, fix string) Finding {
 
 // Sharedf is like Findingf, for a problem that the software which minato replaces has too.
 func (c Code) Sharedf(format string, args ...any) Finding {
-	return c.Findingf(format, args...).SharedIf(true)
+	return c.Findingf(format, args...).AlsoInReplacedIf(true)
 }
 
 // Findings returns one Finding with code c for each text.
@@ -49,9 +49,9 @@ func (c Code) Findings(texts ...string) (findings Findings) {
 	return findings
 }
 
-// SharedIf returns a copy of f with Shared set to the given value.
-func (f Finding) SharedIf(shared bool) Finding {
-	f.Shared = shared
+// AlsoInReplacedIf returns a copy of f with Shared set to the given value.
+func (f Finding) AlsoInReplacedIf(shared bool) Finding {
+	f.AlsoInReplaced = shared
 	return f
 }
 

@@ -98,9 +98,9 @@ type GatewayAPI struct {
 	// ConfigMaps is the set of ConfigMaps that minato must watch, because they hold CAs or parameters for its Gateway API
 	// objects.
 	ConfigMaps OrderedMap[ObjectName, bool]
-	// Reported holds the status that each object currently has in the API. It is stored separately, so that a status
-	// update does not make the object look changed.
-	Reported OrderedMap[ObjectRef, *ReportedStatus]
+	// ReportedStatuses holds the status that each object currently has in the API. It is stored separately, so that a
+	// status update does not make the object look changed.
+	ReportedStatuses OrderedMap[ObjectRef, *ReportedStatus]
 }
 
 func newGatewayAPI() GatewayAPI {
@@ -111,7 +111,7 @@ func newGatewayAPI() GatewayAPI {
 		BackendTLSPolicies: NewOrderedMap[ObjectName, *BackendTLSPolicy](ObjectName.Compare),
 		AttachedRoutes:     NewOrderedMap[ListenerRef, int](ListenerRef.Compare),
 		ConfigMaps:         NewOrderedMap[ObjectName, bool](ObjectName.Compare),
-		Reported:           NewOrderedMap[ObjectRef, *ReportedStatus](ObjectRef.Compare),
+		ReportedStatuses:   NewOrderedMap[ObjectRef, *ReportedStatus](ObjectRef.Compare),
 	}
 }
 
@@ -124,7 +124,7 @@ func (g *GatewayAPI) sameContent(other *GatewayAPI) bool {
 		g.BackendTLSPolicies.root == other.BackendTLSPolicies.root &&
 		g.AttachedRoutes.root == other.AttachedRoutes.root &&
 		g.ConfigMaps.root == other.ConfigMaps.root &&
-		g.Reported.root == other.Reported.root
+		g.ReportedStatuses.root == other.ReportedStatuses.root
 }
 
 // Gateway returns the named Gateway, or nil if it does not exist.

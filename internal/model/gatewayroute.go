@@ -104,7 +104,7 @@ type RouteRule struct {
 
 // AuthFilter holds the settings of the Gateway API's ExternalAuth filter.
 type AuthFilter struct {
-	Prefix            string   // prepended to the path that is sent to the auth server
+	PathPrefix        string   // prepended to the path that is sent to the auth server
 	Headers           []string // request headers that are sent to the auth server
 	MaxBody           int64    // larger request bodies are rejected; 0 sends no body to the auth server
 	AfterHeaderFilter bool     // the filter runs after RequestHeaderModifier
@@ -143,8 +143,8 @@ type RouteBackend struct {
 
 // RouteMirror is a backend that receives a copy of Weight out of every Total requests.
 type RouteMirror struct {
-	Backend       RouteBackend
-	Weight, Total int
+	Backend             RouteBackend
+	Weight, WeightTotal int
 }
 
 // Redirect describes an HTTP redirect. URL parts that are not set are taken from the request.
@@ -157,8 +157,8 @@ type Redirect struct {
 
 // PathModifier replaces the whole request path, or only the prefix that the rule matched.
 type PathModifier struct {
-	Prefix bool
-	Value  string // as written
+	ReplacePrefixOnly bool
+	Value             string // as written
 }
 
 // RetryPolicy says when a request is retried, in addition to the retries after a failure to connect.
@@ -169,10 +169,10 @@ type RetryPolicy struct {
 
 	// NginxSemantics selects the behavior of nginx's proxy-next-upstream instead of the Gateway API's. The remaining
 	// fields configure that behavior.
-	NginxSemantics       bool
-	AnyMethod            bool          // also retry POST, PATCH and LOCK
-	NoErrors, NoTimeouts bool          // do not retry after errors, or after timeouts
-	Timeout              time.Duration // no attempt starts after this time; 0 means no limit
+	NginxSemantics                   bool
+	AnyMethod                        bool          // also retry POST, PATCH and LOCK
+	NoRetryOnError, NoRetryOnTimeout bool          // do not retry after errors, or after timeouts
+	Timeout                          time.Duration // no attempt starts after this time; 0 means no limit
 }
 
 // BackendTLSPolicy is a Gateway API BackendTLSPolicy, which configures TLS between the proxy and a Service.

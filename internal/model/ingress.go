@@ -35,18 +35,18 @@ type Ingress struct {
 	Addrs          []netip.Addr // the IPs in status.loadBalancer.ingress
 	Hostnames      []string     // the hostnames in status.loadBalancer.ingress
 	Findings       Findings     // warnings for the user about invalid or ignored fields
-	// Raw keeps the unparsed annotations, because their meaning depends on the class's ingress-nginx settings. It is nil
-	// in the fail-closed version of an Ingress.
-	Raw *RawIngress
+	// Unparsed keeps the unparsed annotations, because their meaning depends on the class's ingress-nginx settings. It is
+	// nil in the fail-closed version of an Ingress.
+	Unparsed *RawIngress
 	// IgnoredAnnotations lists ingress-nginx annotations that have no effect, because a different controller serves the
 	// Ingress. Only package inventory sets it.
 	IgnoredAnnotations []string
 
-	policy     *RoutePolicy           // nil means DefaultRoutePolicy
-	protection *UnsupportedProtection // nil if there is none
-	Canary     *Canary                // nil unless the Ingress is a canary for another Ingress
-	Server     ServerSettings
-	Overrides  IngressOverrides
+	policy         *RoutePolicy           // nil means DefaultRoutePolicy
+	protection     *UnsupportedProtection // nil if there is none
+	Canary         *Canary                // nil unless the Ingress is a canary for another Ingress
+	ServerSettings ServerSettings
+	Overrides      IngressOverrides
 	// UseRegex is true if the paths are regular expressions. ingress-nginx then treats all paths of the same hosts as
 	// regular expressions.
 	UseRegex bool
@@ -55,8 +55,8 @@ type Ingress struct {
 	// HasNginxOrgAnnotations is true if the Ingress has annotations of the nginx.org controller, whose class is often also
 	// named nginx. Only package inventory sets it.
 	HasNginxOrgAnnotations bool
-	// Final stops package source from parsing the annotations again, which would undo edits by package inventory.
-	Final bool
+	// SkipReparse stops package source from parsing the annotations again, which would undo edits by package inventory.
+	SkipReparse bool
 
 	Served           bool // minato serves the class; other classes belong to other controllers
 	AllowTargetPorts bool // a backend may name the targetPort of its Service, as in ingress-nginx
@@ -138,9 +138,9 @@ type IngressClass struct {
 
 // ServerSettings holds the annotations of an Ingress that also affect other Ingresses with the same hosts.
 type ServerSettings struct {
-	ClientCertificates bool     // clients must present a certificate
-	VerifiesBackends   bool     // the certificates of backends are verified
-	Snippet            *Snippet // may be nil
+	RequiresClientCertificate bool     // clients must present a certificate
+	VerifiesBackends          bool     // the certificates of backends are verified
+	Snippet                   *Snippet // may be nil
 }
 
 // AliasedHost returns the host for which the names in the server-alias annotation are aliases. If the Ingress has
@@ -148,7 +148,7 @@ type ServerSettings struct {
 func (i *Ingress) AliasedHost() (host string) {
 	found := false
 	for _, rule := range i.Rules {
-		if rule.Alias {
+		if rule.IsAlias {
 			continue
 		}
 		if !found || CompareServerNames(rule.Host, host) < 0 {
@@ -165,11 +165,11 @@ func CompareServerNames(a, b string) int { return strings.Compare(cmp.Or(a, "_")
 // UnsupportedProtection lists the access restrictions that an Ingress requests but minato cannot enforce. Such an
 // Ingress fails closed: it must receive no requests at all, because they would reach the backend unprotected.
 type UnsupportedProtection struct {
-	Annotations []string // the unsupported annotations; an entry may include a reason
-	CoversHosts bool     // the restriction applies to all paths of the hosts, not only to this Ingress's paths
+	Annotations      []string // the unsupported annotations; an entry may include a reason
+	CoversWholeHosts bool     // the restriction applies to all paths of the hosts, not only to this Ingress's paths
 	// ConfigMapReasons describes the unsupported settings in the ConfigMap of ingress-nginx, and how to fix each.
 	ConfigMapReasons []string
-	From             *IngressName // set if the annotations are on another Ingress with the same host
+	SourceIngress    *IngressName // set if the annotations are on another Ingress with the same host
 }
 
 // IsRequested reports whether there is any restriction that minato cannot enforce.
@@ -218,7 +218,7 @@ func (r HTTPSRedirect) String() string { return [...]string{"tls-hosts", "never"
 type IngressRule struct {
 	Host       string // lower case
 	Paths      []IngressPath
-	Alias      bool   // Host is an alias of Ingress.AliasedHost; explicit rules for Host win
+	IsAlias    bool   // Host is an alias of Ingress.AliasedHost; explicit rules for Host win
 	RedirectTo string // aliases only: redirect requests to this host
 }
 
@@ -268,9 +268,9 @@ type IngressTLS struct {
 	Hosts       []string // lower case; empty means the hosts of the rules
 	Secret      string   // in the Ingress's namespace; empty selects the default certificate
 	Certificate *Certificate
-	// LookupByName is true if Secret is not among the Secrets of type kubernetes.io/tls. It may have another type, so it
-	// must be fetched separately.
-	LookupByName bool
+	// NeedsSecretLookup is true if Secret is not among the Secrets of type kubernetes.io/tls. It may have another type, so
+	// it must be fetched separately.
+	NeedsSecretLookup bool
 }
 
 // IngressPolicy holds the administrator's settings for all Ingresses. Each field has a flag of the same name.
@@ -384,7 +384,7 @@ func (i *Ingress) writeText(b *strings.Builder) {
 
 	if protection := i.Protection(); protection.IsRequested() {
 		reasons := slices.Concat(protection.Annotations, protection.ConfigMapReasons)
-		fmt.Fprintf(b, "  protection %s hosts=%t\n", strings.Join(reasons, " "), protection.CoversHosts)
+		fmt.Fprintf(b, "  protection %s hosts=%t\n", strings.Join(reasons, " "), protection.CoversWholeHosts)
 	}
 	if i.DefaultBackend != nil {
 		fmt.Fprintf(b, "  default %s\n", i.DefaultBackend)
@@ -443,7 +443,7 @@ func (i *Ingress) writeHeadline(b *strings.Builder) {
 
 func (r IngressRule) writeText(b *strings.Builder) {
 	fmt.Fprintf(b, "  host %q", r.Host)
-	if r.Alias {
+	if r.IsAlias {
 		b.WriteString(" alias")
 	}
 	if r.RedirectTo != "" {

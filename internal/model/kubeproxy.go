@@ -14,11 +14,11 @@ type KubeProxySettings struct {
 	ClusterCIDRs []netip.Prefix `json:"clusterCIDRs,omitempty"`
 	// DetectLocal says how to recognize traffic from pods. Code that reads kube-proxy's configuration must always set it,
 	// by default to LocalByClusterCIDR. If both it and ClusterCIDRs are empty, the Node's pod CIDRs are used.
-	DetectLocal     DetectLocalMode   `json:"detectLocalMode,omitempty"`
-	BridgeInterface string            `json:"podBridgeInterface,omitempty"`
-	InterfacePrefix string            `json:"podInterfaceNamePrefix,omitempty"`
-	NodePorts       NodePortAddresses `json:"nodePortAddresses,omitzero"`
-	MasqueradeAll   *bool             `json:"masqueradeAll,omitempty"`
+	DetectLocal       DetectLocalMode   `json:"detectLocalMode,omitempty"`
+	BridgeInterface   string            `json:"podBridgeInterface,omitempty"`
+	InterfacePrefix   string            `json:"podInterfaceNamePrefix,omitempty"`
+	NodePortAddresses NodePortAddresses `json:"nodePortAddresses,omitzero"`
+	MasqueradeAll     *bool             `json:"masqueradeAll,omitempty"`
 	// RefuseExternalIPs is the opposite of the feature gate AllowServiceExternalIPs.
 	RefuseExternalIPs *bool `json:"refuseExternalIPs,omitempty"`
 }
@@ -85,8 +85,8 @@ func (s KubeProxySettings) WithDefaults(defaults KubeProxySettings) KubeProxySet
 	if len(s.ClusterCIDRs) == 0 {
 		s.ClusterCIDRs = defaults.ClusterCIDRs
 	}
-	if !s.NodePorts.Primary && len(s.NodePorts.Ranges) == 0 {
-		s.NodePorts = defaults.NodePorts
+	if !s.NodePortAddresses.Primary && len(s.NodePortAddresses.Ranges) == 0 {
+		s.NodePortAddresses = defaults.NodePortAddresses
 	}
 
 	s.DetectLocal = cmp.Or(s.DetectLocal, defaults.DetectLocal)
@@ -134,8 +134,8 @@ const PodInterfacePrefix = "pod"
 
 // InterfaceMatcher selects network interfaces by name. The zero value selects none.
 type InterfaceMatcher struct {
-	Name   string
-	Prefix bool // match every interface whose name starts with Name
+	Name        string
+	MatchPrefix bool // match every interface whose name starts with Name
 }
 
 // PodTrafficSources returns the source ranges or the incoming interfaces by which the node recognizes connections from
@@ -147,9 +147,9 @@ func (n *Node) PodTrafficSources() ([]netip.Prefix, InterfaceMatcher) {
 		return n.PodCIDRs, InterfaceMatcher{}
 	case settings.DetectLocal == LocalByBridge:
 		name, isWildcard := strings.CutSuffix(settings.BridgeInterface, "+") // a trailing + is the wildcard of iptables
-		return nil, InterfaceMatcher{Name: name, Prefix: isWildcard}
+		return nil, InterfaceMatcher{Name: name, MatchPrefix: isWildcard}
 	case settings.DetectLocal == LocalByInterfacePrefix:
-		return nil, InterfaceMatcher{Name: settings.InterfacePrefix, Prefix: true}
+		return nil, InterfaceMatcher{Name: settings.InterfacePrefix, MatchPrefix: true}
 	}
 	return settings.ClusterCIDRs, InterfaceMatcher{}
 }

@@ -180,8 +180,9 @@ type Frontend struct {
 	// SharedWithHost is true if this load balancer IP is also the address of a node, of the machine that hosts the nodes,
 	// or of the API server. Traffic to its other ports must then still reach that machine.
 	SharedWithHost bool
-	// Foreign is true if another load balancer assigned this IP. That load balancer may use the IP's other ports.
-	Foreign bool
+	// FromOtherLoadBalancer is true if another load balancer assigned this IP. That load balancer may use the IP's other
+	// ports.
+	FromOtherLoadBalancer bool
 }
 
 // Backend is one address and port of one endpoint. An endpoint with two ports is two backends.
@@ -328,8 +329,8 @@ func (s *Service) AllBackends() func(yield func(*Backend) bool) {
 	}
 }
 
-// ClusterAddrs returns the Service's ClusterIPs, or nil if s is nil.
-func (s *Service) ClusterAddrs() []netip.Addr {
+// ClusterIPsOrNil returns the Service's ClusterIPs, or nil if s is nil.
+func (s *Service) ClusterIPsOrNil() []netip.Addr {
 	if s == nil {
 		return nil
 	}
@@ -349,11 +350,11 @@ func (s *Service) HasReadyBackend() bool {
 // Conflict records that a Service cannot use an address and port, because another Service or the cluster itself uses
 // them.
 type Conflict struct {
-	Addr      netip.AddrPort
-	Protocol  Protocol
-	Winner    ServiceName
-	ClusterIP bool   // Winner wins, regardless of age, because Addr is its ClusterIP
-	Allocated bool   // Winner wins, regardless of age, because Addr is its allocated load balancer IP
-	System    string // the cluster component that uses the address; Winner is then empty
-	Loser     ServiceName
+	Addr                    netip.AddrPort
+	Protocol                Protocol
+	Winner                  ServiceName
+	IsWinnersClusterIP      bool   // Winner wins, regardless of age, because Addr is its ClusterIP
+	IsWinnersLoadBalancerIP bool   // Winner wins, regardless of age, because Addr is its allocated load balancer IP
+	SystemComponent         string // the cluster component that uses the address; Winner is then empty
+	Loser                   ServiceName
 }

@@ -41,10 +41,11 @@ type UnsupportedRule struct {
 type PolicyRule struct {
 	Peers []PolicyPeer
 	Ports []PolicyPort
-	// Implied is true if the user did not write the rule; netpol.ProxyListeners.Expand added it.
-	Implied bool
-	// Partial is true if the rule allows only some requests on a matching connection, like Cilium's HTTP rules.
-	Partial bool
+	// AddedByMinato is true if the user did not write the rule; netpol.ProxyListeners.Expand added it.
+	AddedByMinato bool
+	// AllowsOnlySomeRequests is true if the rule allows only some requests on a matching connection, like Cilium's HTTP
+	// rules.
+	AllowsOnlySomeRequests bool
 	// ProxiesDNS is true if Cilium inspects the DNS queries that match the rule. Cilium's toFQDNs rules work only for
 	// names that it has seen in this way.
 	ProxiesDNS bool
@@ -66,17 +67,17 @@ type Entity string
 
 // The entities that Cilium defines. The last three are minato's own, and their values are phrases for `minato explain`.
 const (
-	EntityAll         Entity = "all"
-	EntityWorld       Entity = "world"
-	EntityCluster     Entity = "cluster"
-	EntityHost        Entity = "host"
-	EntityRemoteNode  Entity = "remote-node"
-	EntityAPIServer   Entity = "kube-apiserver"
-	EntityIngress     Entity = "ingress"
-	EntityNone        Entity = "none"
-	EntitySomeOutside Entity = "outside addresses that are not known here"
-	EntityNodes       Entity = "any node"
-	EntityUnknown     Entity = "peers that are not known here"
+	EntityAll             Entity = "all"
+	EntityWorld           Entity = "world"
+	EntityCluster         Entity = "cluster"
+	EntityHost            Entity = "host"
+	EntityRemoteNode      Entity = "remote-node"
+	EntityAPIServer       Entity = "kube-apiserver"
+	EntityIngress         Entity = "ingress"
+	EntityNone            Entity = "none"
+	EntityUnknownExternal Entity = "outside addresses that are not known here"
+	EntityNodes           Entity = "any node"
+	EntityUnknown         Entity = "peers that are not known here"
 )
 
 // Pseudo-labels that Cilium selectors can match although pods do not carry them.

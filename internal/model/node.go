@@ -16,9 +16,9 @@ type Node struct {
 	// assigned to any interface.
 	ExternalAddrs []netip.Addr   `json:"External"`
 	PodCIDRs      []netip.Prefix `json:"PodCIDRs"`
-	// NodePorts lists the address ranges in which NodePorts are open. As in kube-proxy, an IP family without a range has
-	// them open on all addresses.
-	NodePorts []netip.Prefix `json:"NodePorts"`
+	// NodePortCIDRs lists the address ranges in which NodePorts are open. As in kube-proxy, an IP family without a range
+	// has them open on all addresses.
+	NodePortCIDRs []netip.Prefix `json:"NodePorts"`
 	// KubeProxy holds kube-proxy's settings, which take precedence over the NodePorts field. Only minato-agent sets it,
 	// and only for its own node.
 	KubeProxy *KubeProxySettings `json:"Proxy"`
@@ -28,9 +28,9 @@ type Node struct {
 	// ReadyUnknown is true if the node has the condition Ready=Unknown, which means that its kubelet has stopped
 	// reporting.
 	ReadyUnknown bool `json:"Unknown"`
-	// NoLoadBalancers is true if the node has the label node.kubernetes.io/exclude-from-external-load-balancers.
-	NoLoadBalancers bool `json:"NoLoadBalancers"`
-	NoNetwork       bool `json:"NoNetwork"` // the node has the condition NetworkUnavailable
+	// ExcludedFromLoadBalancers is true if the node has the label node.kubernetes.io/exclude-from-external-load-balancers.
+	ExcludedFromLoadBalancers bool `json:"NoLoadBalancers"`
+	NetworkUnavailable        bool `json:"NoNetwork"` // the node has the condition NetworkUnavailable
 	// Terminating is true if the node is being deleted, or if the cluster autoscaler is about to delete it (taint
 	// ToBeDeletedByClusterAutoscaler). Existing connections continue, but load balancers should send new ones elsewhere
 	// (KEP-3836).
@@ -61,13 +61,13 @@ func (n *Node) NodePortAddrs(ipv6 bool) (addrs []netip.Addr) {
 // all addresses.
 func (n *Node) NodePortRanges() []netip.Prefix {
 	if n.KubeProxy == nil {
-		return n.NodePorts
+		return n.NodePortCIDRs
 	}
-	if !n.KubeProxy.NodePorts.Primary {
-		return n.KubeProxy.NodePorts.Ranges
+	if !n.KubeProxy.NodePortAddresses.Primary {
+		return n.KubeProxy.NodePortAddresses.Ranges
 	}
 
-	ranges := slices.Clone(n.KubeProxy.NodePorts.Ranges)
+	ranges := slices.Clone(n.KubeProxy.NodePortAddresses.Ranges)
 	for _, primary := range []netip.Addr{n.Addr(false), n.Addr(true)} {
 		// If the node has no address in this family, add no range. As in kube-proxy, that opens NodePorts on all addresses.
 		if primary.IsValid() {

@@ -94,12 +94,12 @@ type Pool struct {
 	// one allows none.
 	Namespaces []string  `json:"Namespaces"`
 	Services   Selectors `json:"Services"`
-	// Advertised is true if only the nodes that Advertisements selects may announce the addresses on the LAN. If it is
-	// false, every node may.
-	Advertised     bool               `json:"Advertised"`
-	Advertisements []L2Advertisement  `json:"Advertisements"`
-	BGP            []BGPAdvertisement `json:"BGP"`
-	Object         ConfigObject       `json:"Object"` // the API object that defines the pool; may be zero
+	// RestrictedByAdvertisements is true if only the nodes that Advertisements selects may announce the addresses on the
+	// LAN. If it is false, every node may.
+	RestrictedByAdvertisements bool               `json:"Advertised"`
+	L2Advertisements           []L2Advertisement  `json:"Advertisements"`
+	BGPAdvertisements          []BGPAdvertisement `json:"BGP"`
+	Object                     ConfigObject       `json:"Object"` // the API object that defines the pool; may be zero
 }
 
 // L2Advertisement allows nodes to announce the addresses of a pool on the LAN. It corresponds to MetalLB's resource of
@@ -163,7 +163,9 @@ func (p *Pool) HasFamily(ipv6 bool) bool {
 
 // IsBGPOnly reports whether the pool is announced only over BGP. Its addresses then need not be in a network of the
 // nodes.
-func (p *Pool) IsBGPOnly() bool { return len(p.BGP) > 0 && p.Advertised && len(p.Advertisements) == 0 }
+func (p *Pool) IsBGPOnly() bool {
+	return len(p.BGPAdvertisements) > 0 && p.RestrictedByAdvertisements && len(p.L2Advertisements) == 0
+}
 
 // RefusalReason says why the Service may not get addresses from the pool. It returns "" if it may.
 func (p *Pool) RefusalReason(s *Service) string {
@@ -179,9 +181,9 @@ func (p *Pool) RefusalReason(s *Service) string {
 // LoadBalancing holds everything that the allocation of load balancer addresses depends on, except the Services. It is
 // immutable once it is in a Snapshot.
 type LoadBalancing struct {
-	Pools  []Pool    `json:"Pools"`  // the active pools, in configuration order
-	Peers  []BGPPeer `json:"Peers"`  // sorted by name
-	Origin string    `json:"Origin"` // tells the user where the pools are configured
+	Pools          []Pool    `json:"Pools"`  // the active pools, in configuration order
+	Peers          []BGPPeer `json:"Peers"`  // sorted by name
+	ConfigLocation string    `json:"Origin"` // tells the user where the pools are configured
 	// Problem says why the latest configuration was rejected. Pools then come from the last valid configuration.
 	Problem string         `json:"Problem"`
 	Objects []ConfigObject `json:"Objects"` // the API objects that make up the configuration
@@ -194,10 +196,10 @@ type LoadBalancing struct {
 	// addresses.
 	HasPoolsInOtherNamespaces bool   `json:"PoolsElsewhere"`
 	Class                     string `json:"Class"` // if set, the only spec.loadBalancerClass that is served; see Serves
-	// Advice tells the user how to create a pool if there is none. It is empty if another controller may allocate
+	// NoPoolAdvice tells the user how to create a pool if there is none. It is empty if another controller may allocate
 	// addresses.
-	Advice   string         `json:"Advice"`
-	Networks []netip.Prefix `json:"Networks"` // the networks of the nodes' interfaces, if known
+	NoPoolAdvice string         `json:"Advice"`
+	Networks     []netip.Prefix `json:"Networks"` // the networks of the nodes' interfaces, if known
 	// TakenAddrs maps each address in Networks that another machine uses to a description of that machine.
 	TakenAddrs map[netip.Addr]string `json:"Taken"`
 	// AllocatorNetworks is the fallback if Networks is unknown. It holds the networks of only one node: the one that
@@ -238,15 +240,15 @@ func (l *LoadBalancing) findPool(matches func(*Pool) bool) *Pool {
 
 // AddressRequest holds a Service's requirements for its load balancer address.
 type AddressRequest struct {
-	Class      string            // spec.loadBalancerClass
-	Labels     map[string]string // the Service's labels, which pools select on
-	Addrs      []netip.Addr      // the requested addresses, at most one per IP family
-	Pool       string            // if set, the address must come from this pool
-	SharingKey string            // Services with the same key may share an address
-	PreferLast bool              // take the last free address of a pool instead of the first
-	// LastResort lets a node with the exclude-from-external-load-balancers label announce the address, if no other node
-	// has ready endpoints.
-	LastResort         bool
+	Class             string            // spec.loadBalancerClass
+	Labels            map[string]string // the Service's labels, which pools select on
+	Addrs             []netip.Addr      // the requested addresses, at most one per IP family
+	Pool              string            // if set, the address must come from this pool
+	SharingKey        string            // Services with the same key may share an address
+	PreferLastAddress bool              // take the last free address of a pool instead of the first
+	// AllowExcludedNodes lets a node with the exclude-from-external-load-balancers label announce the address, if no other
+	// node has ready endpoints.
+	AllowExcludedNodes bool
 	StatusAuthor       StatusAuthor
 	Problem            string   // why the request is invalid; the Service then gets no address
 	IgnoredAnnotations Findings // warnings to show only if minato serves the Service
@@ -258,7 +260,7 @@ func (l *LoadBalancing) writeText(w io.Writer) {
 		return
 	}
 
-	fmt.Fprintf(w, "load balancing by %s\n", l.Origin)
+	fmt.Fprintf(w, "load balancing by %s\n", l.ConfigLocation)
 	for i := range l.Pools {
 		l.Pools[i].writeText(w)
 	}
@@ -303,14 +305,14 @@ func (p *Pool) writeText(w io.Writer) {
 }
 
 func (p *Pool) writeAdvertisements(w io.Writer) {
-	if p.Advertised && len(p.Advertisements)+len(p.BGP) == 0 {
+	if p.RestrictedByAdvertisements && len(p.L2Advertisements)+len(p.BGPAdvertisements) == 0 {
 		fmt.Fprintln(w, "    not advertised")
 	}
-	for _, a := range p.Advertisements {
+	for _, a := range p.L2Advertisements {
 		fmt.Fprintf(w, "    advertisement %s services=(%s) nodes=(%s) interfaces=%v preferred=%v\n", a.Name, a.Services,
 			a.Nodes, a.Interfaces, a.Preferred)
 	}
-	for i := range p.BGP {
-		p.BGP[i].writeText(w)
+	for i := range p.BGPAdvertisements {
+		p.BGPAdvertisements[i].writeText(w)
 	}
 }

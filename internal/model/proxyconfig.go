@@ -77,10 +77,10 @@ type ControllerFlags struct {
 
 // ControllerMetrics configures the metrics that minato exports under the names of ingress-nginx.
 type ControllerMetrics struct {
-	Enabled                                 bool
-	NoHosts, UndefinedHosts, StatusClasses  bool
-	TimeBuckets, LengthBuckets, SizeBuckets []float64 // nil selects the default buckets of ingress-nginx
-	Excluded                                []string
+	Enabled                                                  bool
+	OmitHostLabel, IncludeUndefinedHosts, GroupByStatusClass bool
+	TimeBuckets, LengthBuckets, SizeBuckets                  []float64 // nil selects the default buckets of ingress-nginx
+	ExcludedMetrics                                          []string
 }
 
 // TakenOverConfig returns the ingress-nginx settings of the named IngressClass, or nil if the class is not in

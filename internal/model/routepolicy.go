@@ -159,11 +159,11 @@ type Header struct {
 
 // Mirror is a server that receives copies of requests. Its responses are discarded.
 type Mirror struct {
-	Server        string   // a URL such as "https://example.com" or "http://NAME.NAMESPACE.svc"
-	Path          Template // includes the query; empty means the path that the backend gets
-	Host          string   // the Host header; empty means the one that the backend gets
-	WithoutBody   bool
-	Weight, Total int // the fraction Weight/Total is mirrored; everything if Total is 0
+	Server              string   // a URL such as "https://example.com" or "http://NAME.NAMESPACE.svc"
+	Path                Template // includes the query; empty means the path that the backend gets
+	Host                string   // the Host header; empty means the one that the backend gets
+	WithoutBody         bool
+	Weight, WeightTotal int // the fraction Weight/Total is mirrored; everything if Total is 0
 }
 
 // CookieAffinity uses a cookie to send all requests of a client to the same backend.
@@ -172,7 +172,7 @@ type CookieAffinity struct {
 	MaxAge                         int  // seconds; 0 sets a session cookie
 	Secure                         bool // set the Secure attribute even over plain HTTP
 	ChangeOnFailure                bool // set a new cookie if the backend is unreachable
-	IgnoreInCanary                 bool // requests that go to a canary backend get no affinity cookie
+	NoCookieForCanary              bool // requests that go to a canary backend get no affinity cookie
 }
 
 // Upstream says how the proxy connects to backends. It is comparable, and routes with equal values share connections.
@@ -232,11 +232,11 @@ func (u Upstream) String() string {
 // Canary says which requests for the paths of a main Ingress go to the backends of a canary Ingress instead. The header
 // is checked first, then the cookie, then the weight.
 type Canary struct {
-	Header        string // selects the canary if its value is "always", or matches HeaderValue or HeaderPattern
-	HeaderValue   string
-	HeaderPattern string // a regular expression
-	Cookie        string // cookie name; its value must be "always" or "never"
-	Weight, Total int
+	Header              string // selects the canary if its value is "always", or matches HeaderValue or HeaderPattern
+	HeaderValue         string
+	HeaderPattern       string // a regular expression
+	Cookie              string // cookie name; its value must be "always" or "never"
+	Weight, WeightTotal int
 
 	// IgnoreAffinity is true if the canary's responses never set the affinity cookie of the main Ingress.
 	IgnoreAffinity bool
@@ -261,7 +261,7 @@ func (c Canary) String() string {
 		parts = append(parts, "cookie "+c.Cookie)
 	}
 	if c.Weight > 0 {
-		parts = append(parts, fmt.Sprintf("%d of %d", c.Weight, c.Total))
+		parts = append(parts, fmt.Sprintf("%d of %d", c.Weight, c.WeightTotal))
 	}
 	return cmp.Or(strings.Join(parts, ", "), "none")
 }

@@ -94,8 +94,9 @@ type Selection struct {
 	Policy   TrafficPolicy     // the traffic policy that was applied
 	Backends []*Backend        // chosen, sorted by address, without duplicates
 	Excluded []ExcludedBackend // every other backend of the port
-	// Fallback is true if no backend was ready, so terminating backends that are still serving were chosen (KEP-1669).
-	Fallback bool
+	// UsesTerminating is true if no backend was ready, so terminating backends that are still serving were chosen
+	// (KEP-1669).
+	UsesTerminating bool
 }
 
 // EffectiveTrafficPolicy returns the traffic policy that frontend f applies to packets from the given scope. The node
@@ -244,7 +245,7 @@ func chooseBackends(sel *Selection, candidates []*Backend, filter func(*Backend)
 			sel.exclude(b, notReadyReason(b))
 		}
 	}
-	sel.Fallback = len(sel.Backends) > 0
+	sel.UsesTerminating = len(sel.Backends) > 0
 }
 
 func (s *Selection) exclude(b *Backend, reason ExclusionReason) {

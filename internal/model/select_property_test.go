@@ -104,9 +104,9 @@ func TestSelectChoosesOnlyWhatMayBeUsed(t *testing.T) {
 				t.Fatalf("%v is of the other family", b)
 			case sel.Policy == Local && b.NodeName != "here":
 				t.Fatalf("%v is on another node", b)
-			case sel.Fallback && (b.Ready || !b.Serving || !b.Terminating):
+			case sel.UsesTerminating && (b.Ready || !b.Serving || !b.Terminating):
 				t.Fatalf("%v is no fallback", b)
-			case !sel.Fallback && !b.Ready:
+			case !sel.UsesTerminating && !b.Ready:
 				t.Fatalf("%v is not ready", b)
 			}
 		}
@@ -121,7 +121,7 @@ func TestSelectGivesTrueReasons(t *testing.T) {
 			b := l.Backend
 			truth := map[ExclusionReason]bool{
 				NotReady:              !b.Ready && !b.Terminating,
-				Terminating:           !b.Ready && b.Terminating && b.Serving && len(sel.Backends) > 0 && !sel.Fallback,
+				Terminating:           !b.Ready && b.Terminating && b.Serving && len(sel.Backends) > 0 && !sel.UsesTerminating,
 				TerminatingNotServing: !b.Ready && b.Terminating && !b.Serving,
 				OtherNode:             sel.Policy == Local && b.NodeName != "here",
 				OtherNodeHint:         sel.Policy == Cluster && !slices.Contains(b.ForNodes(), "here"),
@@ -163,7 +163,7 @@ func TestSelectDoesNotDependOnTheOrderOfBackends(t *testing.T) {
 				left = append(left, fmt.Sprint(l.Backend, l.Reason))
 			}
 			slices.Sort(left)
-			return fmt.Sprint(sel.Verdict, sel.Fallback, sel.Backends, left)
+			return fmt.Sprint(sel.Verdict, sel.UsesTerminating, sel.Backends, left)
 		}
 		want := describe(&shuffled)
 		r := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))

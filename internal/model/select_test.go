@@ -80,7 +80,7 @@ func outcome(sel Selection) string {
 // reasons is outcome, and then every backend that was left out with its reason.
 func reasons(sel Selection) string {
 	got := outcome(sel)
-	if sel.Fallback {
+	if sel.UsesTerminating {
 		got += " by fallback"
 	}
 	var left []string

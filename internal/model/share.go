@@ -101,7 +101,7 @@ func selectShareBackends(svc *Service, share ServiceShare, f Frontend, node *Nod
 			sel.exclude(b, ZeroWeight)
 		}
 		sel.Backends = nil
-		sel.Fallback = false
+		sel.UsesTerminating = false
 	}
 
 	if len(sel.Backends) == 0 {
@@ -116,7 +116,7 @@ func mergeShareSelections(shares []ShareSelection, p Protocol) Selection {
 	anyReady := false
 	for _, share := range shares {
 		sel.Backends = append(sel.Backends, share.Backends...)
-		if share.Verdict == Forward && !share.Fallback {
+		if share.Verdict == Forward && !share.UsesTerminating {
 			anyReady = true
 		}
 	}
@@ -139,7 +139,7 @@ func mergeShareSelections(shares []ShareSelection, p Protocol) Selection {
 	sel.Backends = slices.CompactFunc(sel.Backends, func(a, b *Backend) bool { return a.Addr == b.Addr })
 	if len(sel.Backends) > 0 {
 		sel.Verdict = Forward
-		sel.Fallback = !anyReady
+		sel.UsesTerminating = !anyReady
 	}
 	return sel
 }

@@ -229,14 +229,14 @@ func (c NodeChange) AddrsChanged() bool {
 
 // Changes lists the differences between two snapshots.
 type Changes struct {
-	Services      []ServiceChange // sorted by name
-	Ingresses     []IngressChange // sorted by name
-	Nodes         bool            // any node changed, including Snapshot.Node
-	Namespaces    []string        // the namespaces that were created or deleted
-	Peers         bool            // a peer or its state changed
-	LoadBalancing bool            // the pools or their settings changed
-	NodeChanges   []NodeChange    // sorted by name
-	Agents        []string        // the nodes that gained or lost their agent
+	Services             []ServiceChange // sorted by name
+	Ingresses            []IngressChange // sorted by name
+	NodesChanged         bool            // any node changed, including Snapshot.Node
+	Namespaces           []string        // the namespaces that were created or deleted
+	PeersChanged         bool            // a peer or its state changed
+	LoadBalancingChanged bool            // the pools or their settings changed
+	NodeChanges          []NodeChange    // sorted by name
+	Agents               []string        // the nodes that gained or lost their agent
 }
 
 // NodeAddrsChanged reports whether any node was created or deleted, or changed its addresses or pod CIDRs.
@@ -272,9 +272,9 @@ func Diff(old, new *Snapshot) Changes {
 		changes.Namespaces = append(changes.Namespaces, name)
 	})
 
-	changes.Nodes = len(changes.NodeChanges) > 0 || old.Node != new.Node
-	changes.LoadBalancing = old.LoadBalancing != new.LoadBalancing
-	changes.Peers = !slices.Equal(old.Peers, new.Peers)
+	changes.NodesChanged = len(changes.NodeChanges) > 0 || old.Node != new.Node
+	changes.LoadBalancingChanged = old.LoadBalancing != new.LoadBalancing
+	changes.PeersChanged = !slices.Equal(old.Peers, new.Peers)
 	return changes
 }
 

@@ -60,25 +60,25 @@ func TestDiffListsWhatDiffers(t *testing.T) {
 	if want := []string{"new", "old"}; !slices.Equal(c.Namespaces, want) {
 		t.Errorf("namespaces %v, want %v", c.Namespaces, want)
 	}
-	if c.Nodes {
+	if c.NodesChanged {
 		t.Error("no node changed")
 	}
-	if c := Diff(nil, before); len(c.Services) != 10 || !c.Nodes {
-		t.Errorf("from nothing, %d Services and nodes %t are new", len(c.Services), c.Nodes)
+	if c := Diff(nil, before); len(c.Services) != 10 || !c.NodesChanged {
+		t.Errorf("from nothing, %d Services and nodes %t are new", len(c.Services), c.NodesChanged)
 	}
 }
 
 func TestDiffSeesAChangeOfTheNode(t *testing.T) {
 	n := &Node{Name: "node1"}
 	s := snapshotOf(1)
-	if Diff(s.ForNode(n), s.ForNode(n)).Nodes {
+	if Diff(s.ForNode(n), s.ForNode(n)).NodesChanged {
 		t.Error("the same node is no change")
 	}
-	if !Diff(s.ForNode(n), s.ForNode(&Node{Name: "node1", Zone: "a"})).Nodes {
+	if !Diff(s.ForNode(n), s.ForNode(&Node{Name: "node1", Zone: "a"})).NodesChanged {
 		t.Error("another view of the node is a change")
 	}
 	other := s.Edit(func(e *Editor) { e.SetNode(&Node{Name: "node2"}) })
-	if !Diff(s.ForNode(n), other.ForNode(n)).Nodes {
+	if !Diff(s.ForNode(n), other.ForNode(n)).NodesChanged {
 		t.Error("a new node of the cluster is a change")
 	}
 }

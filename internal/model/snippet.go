@@ -68,13 +68,13 @@ type SnippetIf struct {
 // SnippetLocation is an nginx "location" block. Matching requests do not reach the backends, unless the block rewrites
 // them to another path.
 type SnippetLocation struct {
-	Type           PathType // PathStringPrefix, PathExact or PathRegex
-	Path           string
-	Pattern        Regexp // PathRegex only
-	NoRegex        bool   // "^~": if this is the longest matching prefix, regular expressions are skipped
-	AfterRulePaths bool   // the Ingresses' own regex paths take precedence over Pattern
-	Internal       bool   // only rewritten requests can reach the location
-	Raw            string
+	Type                PathType // PathStringPrefix, PathExact or PathRegex
+	Path                string
+	Pattern             Regexp // PathRegex only
+	SkipsRegexLocations bool   // "^~": if this is the longest matching prefix, regular expressions are skipped
+	AfterIngressRegexes bool   // the Ingresses' own regex paths take precedence over Pattern
+	Internal            bool   // only rewritten requests can reach the location
+	Raw                 string
 	*Snippet
 }
 

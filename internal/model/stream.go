@@ -31,10 +31,10 @@ func (s Stream) Compare(other Stream) int {
 
 // StreamSettings holds the ingress-nginx ConfigMap keys that apply to all streams of a class.
 type StreamSettings struct {
-	IdleTimeout  time.Duration // closes a TCP connection or UDP session that is idle in both directions
-	Responses    int           // datagrams expected from the backend for each client datagram; may be 0
-	MaxAttempts  int           // maximum number of backends to try; 0 tries all
-	RetryTimeout time.Duration // no other backend is tried after this time; 0 means no limit
+	IdleTimeout          time.Duration // closes a TCP connection or UDP session that is idle in both directions
+	ExpectedUDPResponses int           // datagrams expected from the backend for each client datagram; may be 0
+	MaxAttempts          int           // maximum number of backends to try; 0 tries all
+	RetryTimeout         time.Duration // no other backend is tried after this time; 0 means no limit
 }
 
 // The range of ports on which node proxies listen for streams. Each class gets a block of MaxStreams ports.

@@ -46,11 +46,11 @@ func (c Conflict) String() string {
 
 	var holder string
 	switch {
-	case c.System != "":
-		holder = "the cluster itself, for " + c.System
-	case c.ClusterIP:
+	case c.SystemComponent != "":
+		holder = "the cluster itself, for " + c.SystemComponent
+	case c.IsWinnersClusterIP:
 		holder = fmt.Sprintf("Service %s, whose ClusterIP it is", c.Winner)
-	case c.Allocated:
+	case c.IsWinnersLoadBalancerIP:
 		holder = fmt.Sprintf("Service %s, whose load balancer address it is", c.Winner)
 	default:
 		holder = fmt.Sprintf("Service %s, which is older", c.Winner)

@@ -38,8 +38,8 @@ func (s *Snapshot) WriteText(w io.Writer) error {
 
 	for _, c := range s.conflicts {
 		winner := c.Winner.String()
-		if c.System != "" {
-			winner = fmt.Sprintf("%q", c.System)
+		if c.SystemComponent != "" {
+			winner = fmt.Sprintf("%q", c.SystemComponent)
 		}
 		fmt.Fprintf(&b, "conflict %s/%s winner=%s loser=%s\n", c.Addr, c.Protocol, winner, c.Loser)
 	}
@@ -115,7 +115,7 @@ func (s *Service) attributes() string {
 	addIf(s.LoadBalancer.Pool != "", "asksPool=%s", s.LoadBalancer.Pool)
 	addIf(s.LoadBalancer.SharingKey != "", "sharing=%s", s.LoadBalancer.SharingKey)
 	addIf(s.DSR, "directServerReturn")
-	addIf(s.LoadBalancer.PreferLast, "last-address")
+	addIf(s.LoadBalancer.PreferLastAddress, "last-address")
 	addIf(len(s.LoadBalancerAddrs) > 0, "loadBalancerAddrs=%v", s.LoadBalancerAddrs)
 
 	addIf(len(s.DeadNodes) > 0, "silent=%v", s.DeadNodes)
@@ -124,7 +124,7 @@ func (s *Service) attributes() string {
 
 // attributes formats the node's unusual states for WriteText. Each one has a leading space.
 func (n *Node) attributes() (attrs string) {
-	if n.NoLoadBalancers {
+	if n.ExcludedFromLoadBalancers {
 		attrs += " noLoadBalancers"
 	}
 	if n.ReadyUnknown {

@@ -2,12 +2,12 @@ package model
 
 import "slices"
 
-// ThirdPartyKind is a security policy resource of another Gateway API implementation, such as Envoy Gateway's
+// ThirdPartyPolicyKind is a security policy resource of another Gateway API implementation, such as Envoy Gateway's
 // SecurityPolicy.
-type ThirdPartyKind struct {
+type ThirdPartyPolicyKind struct {
 	Group, Name, Resource string
 	Versions              []string // newest first
-	Fields                string   // the spec fields that restrict access, space-separated; empty means any
+	RestrictingFields     string   // the spec fields that restrict access, space-separated; empty means any
 }
 
 // IstioGroup is the API group of Istio's security policies.
@@ -18,11 +18,11 @@ const KongPluginsAnnotation = "konghq.com/plugins"
 
 // ThirdPartyKinds returns the security policies that minato detects but cannot enforce. The objects that such a policy
 // targets fail closed. The proxies need RBAC permission to read these kinds.
-func ThirdPartyKinds() []ThirdPartyKind { return slices.Clip(thirdPartyKinds) }
+func ThirdPartyKinds() []ThirdPartyPolicyKind { return slices.Clip(thirdPartyKinds) }
 
 var (
 	alphaVersions   = []string{"v1alpha1"}
-	thirdPartyKinds = []ThirdPartyKind{
+	thirdPartyKinds = []ThirdPartyPolicyKind{
 		{"gateway.envoyproxy.io", "SecurityPolicy", "securitypolicies", alphaVersions,
 			"apiKeyAuth authorization basicAuth extAuth jwt oidc"},
 		{"gateway.envoyproxy.io", "ClientTrafficPolicy", "clienttrafficpolicies", alphaVersions, "tls.clientValidation"},

@@ -38,7 +38,7 @@ func (p *TLSPolicy) Secrets() (secrets []ObjectName) {
 // CABundle holds the CA certificates and revocation lists from a Secret. The pointer stays the same as long as the
 // Secret is unchanged.
 type CABundle struct {
-	All           *x509.CertPool // all CAs; the handshake sends their names to clients
+	AllCAs        *x509.CertPool // all CAs; the handshake sends their names to clients
 	Roots         *x509.CertPool // the self-signed CAs, or nil; as in OpenSSL, a chain must end at one of them
 	Intermediates []*x509.Certificate
 	Revocations   []*x509.RevocationList
@@ -284,9 +284,9 @@ func (t *HostTLS) ClientRequirement(https bool) string {
 	return text
 }
 
-// RefusesAll reports whether the host rejects every request. That happens if it requires a certificate with a certain
-// subject, but never asks clients for a certificate. t may be nil.
-func (t *HostTLS) RefusesAll(https bool) bool {
+// RefusesAllRequests reports whether the host rejects every request. That happens if it requires a certificate with a
+// certain subject, but never asks clients for a certificate. t may be nil.
+func (t *HostTLS) RefusesAllRequests(https bool) bool {
 	if t == nil || t.ClientAuth == nil || t.ClientAuth.Subject == nil {
 		return false
 	}

@@ -23,9 +23,9 @@ type TrustedProxies struct {
 
 // ClassHeaders holds the header changes that apply to all requests of a class.
 type ClassHeaders struct {
-	HSTS              string   // the value of Strict-Transport-Security; if empty, the header is not sent
-	Request, Response []Header // set on requests to backends, and on responses to clients
-	Hidden            []string // backend response headers that are not passed to the client
-	Allowed           []string // the headers that ingress-nginx allows in the custom-headers annotation
-	HideServer        bool     // do not pass on the backend's Server header
+	HSTS                  string   // the value of Strict-Transport-Security; if empty, the header is not sent
+	Request, Response     []Header // set on requests to backends, and on responses to clients
+	HiddenResponseHeaders []string // backend response headers that are not passed to the client
+	AllowedCustomHeaders  []string // the headers that ingress-nginx allows in the custom-headers annotation
+	HideServerHeader      bool     // do not pass on the backend's Server header
 }

@@ -60,17 +60,18 @@ type DataplaneConfig struct {
 	IPv4Only           bool
 	MaxAffinityClients int  // per IP family; 0: kernel.DefaultMaxAffinityClients
 	LocalhostNodePorts bool // NodePorts also answer at 127.0.0.1 and ::1
-	// Settings holds kube-proxy's settings if minato runs next to a CNI plugin. It is nil in `minato up`.
-	Settings *model.KubeProxySettings
+	// KubeProxySettings holds kube-proxy's settings if minato runs next to a CNI plugin. It is nil in `minato up`.
+	KubeProxySettings *model.KubeProxySettings
 }
 
 // LoadBalancerConfig configures how LoadBalancer IPs are announced, on the LAN and by BGP.
 type LoadBalancerConfig struct {
-	SingleNode        bool                                // there are no other nodes, so addresses never move
-	WarnOffSubnet     bool                                // record Events about IPs outside the subnets of all interfaces
-	ForwardsAfterExit bool                                // the node keeps forwarding after this process exits
-	IsNodeMAC         func(net.HardwareAddr) bool         // reports whether a MAC belongs to another node
-	AwaitTurn         func(context.Context) (done func()) // waits until no other node resets its BGP sessions
+	SingleNode bool // there are no other nodes, so addresses never move
+	// record Events about IPs outside the subnets of all interfaces
+	WarnOffSubnet       bool
+	ForwardsAfterExit   bool                                // the node keeps forwarding after this process exits
+	IsNodeMAC           func(net.HardwareAddr) bool         // reports whether a MAC belongs to another node
+	AcquireBGPResetLock func(context.Context) (done func()) // waits until no other node resets its BGP sessions
 	// MayHaveFailedOver reports whether other nodes may have taken over this node's addresses. SetSupportsDSR tells them
 	// whether this node supports direct server return. Both are nil without heartbeats.
 	MayHaveFailedOver func() bool
@@ -90,12 +91,12 @@ type IngressConfig struct {
 	OnListenChange         func()           // called when the proxy starts or stops listening; must not block
 
 	// The remaining fields are passed to proxy.Config.
-	GracePeriod time.Duration
-	Pod         *proxy.PodConfig
-	Spool       *spool.Store
-	Budget      *connlimit.Budget
-	OnFailure   func(model.BackendFailure)
-	Dial        func(ctx context.Context, network, address string) (net.Conn, error)
+	GracePeriod      time.Duration
+	Pod              *proxy.PodConfig
+	Spool            *spool.Store
+	ConnectionBudget *connlimit.Budget
+	OnBackendFailure func(model.BackendFailure)
+	Dial             func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // BaseMemory is the memory, in bytes, that an agent or a pod needs in a small cluster. The rest of the container's

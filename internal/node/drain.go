@@ -32,7 +32,7 @@ func (n *Node) openDrainer() {
 		if err != nil {
 			n.cfg.Log.Warn("cannot read which connections belong to deleted Services; they may be reset", "error", err)
 		}
-		drainerCfg.Inherited = inherited
+		drainerCfg.InheritedConns = inherited
 		n.addComponent("inherited connections", inherited.Run)
 	}
 
@@ -58,15 +58,15 @@ func (n *Node) Ended() (entries []flows.ConntrackEntry) {
 		// Connections of the HTTP proxy have no frontend, and are not conntrack flows.
 		if closed.Frontend.IsValid() {
 			entries = append(entries, flows.ConntrackEntry{
-				Protocol:   closed.Protocol,
-				Client:     closed.Client,
-				To:         closed.Frontend,
-				Backend:    closed.Backend,
-				SeenAs:     closed.TranslatedClient,
-				State:      flows.Ended,
-				Service:    closed.Service,
-				Ending:     closed.ScheduledClose,
-				TTLSeconds: int((drainer.HistoryTTL - time.Since(closed.At)).Seconds()),
+				Protocol:         closed.Protocol,
+				Client:           closed.Client,
+				To:               closed.Frontend,
+				Backend:          closed.Backend,
+				TranslatedClient: closed.TranslatedClient,
+				State:            flows.Ended,
+				Service:          closed.Service,
+				Ending:           closed.ScheduledClose,
+				TTLSeconds:       int((drainer.HistoryTTL - time.Since(closed.At)).Seconds()),
 			})
 		}
 	}

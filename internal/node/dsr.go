@@ -47,7 +47,7 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 		Node:           cfg.Node.Name,
 		Netns:          n.netns,
 		Addr:           cfg.Node.Addrs[0],
-		Path:           path,
+		EgressPath:     path,
 		HasPredecessor: hasTables && cfg.Sockets.HasPredecessor(),
 		Warn:           n.eventRecorder("RelayUnavailable"),
 		Log:            cfg.Log,
@@ -60,7 +60,7 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 	n.dsr, err = dsr.New(dsr.Config{
 		Node:            cfg.Node,
 		Commit:          commit,
-		Path:            path,
+		EgressPath:      path,
 		SendsHeartbeats: cfg.LoadBalancer.SetSupportsDSR != nil,
 		PredecessorDone: cfg.Sockets.PredecessorDone(),
 		Warn:            n.eventRecorder("DirectServerReturnUnavailable"),

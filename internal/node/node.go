@@ -137,7 +137,7 @@ func (n *Node) buildComponents() error {
 	}
 
 	// On a machine with its own CNI plugin, iptables may drop Service traffic, so add rules that accept it.
-	if cfg.Dataplane != nil && cfg.Dataplane.Settings != nil {
+	if cfg.Dataplane != nil && cfg.Dataplane.KubeProxySettings != nil {
 		openings, err := firewall.New(n.netns, n.dataplane.Commit, cfg.Log)
 		if err != nil {
 			return err
@@ -194,7 +194,7 @@ func (n *Node) openHealthServer(progress *apply.Progress, metrics []prometheus.C
 		Collectors:       metrics,
 		CheckReady:       cfg.CheckReady,
 		Port:             cfg.HealthPort,
-		BindEagerly:      cfg.Dataplane != nil,
+		PollBusyPorts:    cfg.Dataplane != nil,
 		SkipServicePorts: cfg.Dataplane == nil,
 		OnListenError: func(service model.ServiceName, port uint16, err error) {
 			cfg.RecordWarning(service, "FailedToStartServiceHealthcheck",
@@ -217,13 +217,13 @@ func (n *Node) addServer(name string, run func(context.Context) error) {
 // openDataplane opens the nftables dataplane. Close leaves its table in the kernel, so that connections continue.
 func (n *Node) openDataplane() (err error) {
 	cfg := n.cfg.Dataplane
-	n.cfg.Node.KubeProxy = cfg.Settings
+	n.cfg.Node.KubeProxy = cfg.KubeProxySettings
 	n.dataplane, err = kernel.Open(kernel.Config{
 		Netns:               n.netns,
 		ServiceCIDRs:        cfg.ServiceCIDRs,
 		IPv4Only:            cfg.IPv4Only,
 		MaxAffinityClients:  cfg.MaxAffinityClients,
-		NodePortsOnAllAddrs: cfg.Settings != nil,
+		NodePortsOnAllAddrs: cfg.KubeProxySettings != nil,
 		ConntrackLimits:     cfg.Conntrack,
 		Log:                 n.cfg.Log,
 	})
@@ -310,7 +310,7 @@ func (n *Node) openBGP() {
 		HasSuccessor:      cfg.Sockets.HasSuccessor,
 		ForwardsAfterExit: cfg.LoadBalancer.ForwardsAfterExit,
 		OnSessionChange:   cfg.LoadBalancer.OnSessionChange,
-		AcquireResetLock:  cfg.LoadBalancer.AwaitTurn,
+		AcquireResetLock:  cfg.LoadBalancer.AcquireBGPResetLock,
 	})
 
 	cfg.Board.SetBGPSessionSource(cfg.Node.Name, n.bgp.Sessions)
@@ -349,9 +349,9 @@ func (n *Node) openIngress() error {
 		Nameservers:        cfg.Nameservers,
 		Pod:                cfg.Pod,
 		Spool:              cfg.Spool,
-		Budget:             cfg.Budget,
+		Budget:             cfg.ConnectionBudget,
 		Dial:               cfg.Dial,
-		OnBackendFailure:   cfg.OnFailure,
+		OnBackendFailure:   cfg.OnBackendFailure,
 	})
 	if err != nil {
 		return err

@@ -106,7 +106,7 @@ func TestANodeWithoutPartsAnswers(t *testing.T) {
 		t.Errorf("it starts %q", got)
 	}
 	n.SetMuted(true)
-	n.WaitForRelease()
+	n.WaitForSocketsClosed()
 	if ports, known := n.IngressPorts(); !known || ports.HTTP != 0 || !n.IngressPortsKnown() || len(n.Problems()) > 0 {
 		t.Errorf("ports %v, known: %t, settled: %t, problems: %v", ports, known, n.IngressPortsKnown(), n.Problems())
 	}

@@ -109,9 +109,9 @@ func (n *Node) ServesTargetPort(port uint16) (listening, known bool) {
 	return n.ingress.ListensOnTargetPort(port)
 }
 
-// WaitForRelease blocks until the node has closed its BGP sessions and stopped serving NodePorts on localhost. The
-// caller must first stop the components that serve clients.
-func (n *Node) WaitForRelease() {
+// WaitForSocketsClosed blocks until the node has closed its BGP sessions and stopped serving NodePorts on localhost.
+// The caller must first stop the components that serve clients.
+func (n *Node) WaitForSocketsClosed() {
 	if n.loopbackNodePorts != nil {
 		<-n.loopbackNodePorts.Closed()
 	}
@@ -138,7 +138,7 @@ func (n *Node) ExplainInput() explain.World {
 		world.ResolveUpstream = n.resolveUpstream
 		world.Zone.Options.ExtraDomains = d.table.View().ExtraDomains()
 		world.DNSService = world.Zone.DNSService
-		world.LocalDNS = n.cfg.ExcludedServices[world.Zone.DNSService]
+		world.HasNodeLocalDNS = n.cfg.ExcludedServices[world.Zone.DNSService]
 		world.Corefile.Resolve = d.server.Directives().Resolve
 	}
 	return world
@@ -169,10 +169,10 @@ func (n *Node) ReadFrontend(f explain.Frontend, client netip.Addr) (explain.Kern
 	key := nftables.Key{Scope: f.Scope, Addr: f.Addr.Addr(), Protocol: f.Protocol, Port: f.Addr.Port()}
 	var nodeWithSettings *model.Node
 	// kube-proxy's settings exist only in minato-agent. Pass them on to `minato explain` in a copy of the Node.
-	if settings := n.cfg.Dataplane.Settings; settings != nil {
+	if settings := n.cfg.Dataplane.KubeProxySettings; settings != nil {
 		nodeWithSettings = new(*n.Snapshot().Node)
 		nodeWithSettings.KubeProxy = settings
-		if f.NodePort {
+		if f.IsNodePort {
 			key = key.WithUnspecifiedAddr() // the agent stores NodePorts under 0.0.0.0 or ::
 		}
 	}
@@ -181,12 +181,12 @@ func (n *Node) ReadFrontend(f explain.Frontend, client netip.Addr) (explain.Kern
 	state := explain.KernelState{
 		ObservedFrontend: toObservedFrontend(answer, found),
 		Pin:              explain.AffinityPin{Backend: pin.Endpoint, TTL: pin.TTL},
-		Counted:          explain.Counters(answer.ConnectionCounts),
+		Counters:         explain.Counters(answer.ConnectionCounts),
 		Node:             nodeWithSettings,
-		Direct:           new(n.DSRStatus(f.Addr)),
+		DSR:              new(n.DSRStatus(f.Addr)),
 	}
 	if err == nil {
-		state.Old, err = n.drainer.DrainingBackends(f.Service)
+		state.DrainingBackends, err = n.drainer.DrainingBackends(f.Service)
 	}
 	return state, err
 }
@@ -197,7 +197,7 @@ func toObservedFrontend(a kernel.LookupResult, found bool) nftables.ObservedFron
 		Verdict:    a.Verdict,
 		Affinity:   a.Affinity,
 		Endpoints:  a.Endpoints,
-		Unserved:   a.Unserved,
+		Unserved:   a.NoBackendFraction,
 		Masquerade: a.Masquerade,
 	}
 }
@@ -263,9 +263,9 @@ func (n *Node) buildView(view string, service model.ServiceName) (show.View, err
 		},
 	}
 
-	w.Ingress = n.RoutePlan()
+	w.RoutePlan = n.RoutePlan()
 	if n.cfg.DNS != nil {
-		w.Names = n.cfg.DNS.table.View()
+		w.DNSRecords = n.cfg.DNS.table.View()
 	}
 	return show.NewView(view, w, service)
 }
@@ -296,7 +296,7 @@ func (n *Node) connectionCounters(service model.ServiceName) ([]show.ConnectionC
 	for _, pool := range pools {
 		r := show.ConnectionCounters{
 			Service:   pool.Service.String(),
-			Port:      pool.Port,
+			Port:      pool.PortName,
 			Protocol:  pool.Protocol.String(),
 			Family:    "IPv4",
 			Policy:    pool.Policy.String(),
@@ -311,7 +311,7 @@ func (n *Node) connectionCounters(service model.ServiceName) ([]show.ConnectionC
 		for _, endpoint := range pool.Endpoints {
 			counter := show.EndpointCounter{Address: endpoint.Addr}
 			// With many endpoints, the kernel does not keep a counter for each one.
-			if endpoint.Counted {
+			if endpoint.HasCounter {
 				counter.Forwarded = &endpoint.Forwarded
 			}
 			r.Endpoints = append(r.Endpoints, counter)
@@ -362,14 +362,14 @@ func (n *Node) WatchFlows(ctx context.Context, yield func(event string, t flows.
 func (n *Node) toConntrackEntry(f nfnl.Flow) flows.ConntrackEntry {
 	dsrPort, _ := n.findDSRPort(f.Dst)
 	return flows.ConntrackEntry{
-		Protocol:   model.Protocol(f.Protocol),
-		Client:     f.Src,
-		To:         f.Dst,
-		Backend:    f.ReplySrc,
-		SeenAs:     f.ReplyDst,
-		State:      f.State,
-		TTLSeconds: int(f.TTL / time.Second),
-		Closed:     nfnl.IsClosedState(f.State),
-		DSR:        dsrPort != nil && model.Protocol(f.Protocol) == model.TCP,
+		Protocol:         model.Protocol(f.Protocol),
+		Client:           f.Src,
+		To:               f.Dst,
+		Backend:          f.ReplySrc,
+		TranslatedClient: f.ReplyDst,
+		State:            f.State,
+		TTLSeconds:       int(f.TTL / time.Second),
+		Closed:           nfnl.IsClosedState(f.State),
+		UsesDSR:          dsrPort != nil && model.Protocol(f.Protocol) == model.TCP,
 	}
 }

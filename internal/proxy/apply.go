@@ -75,7 +75,7 @@ func (s *Server) activatePlan(plan *route.Plan) {
 	s.routes.Store(&filter.Routes{Plan: plan, Pools: pools})
 	closeRemovedPools()
 
-	for _, source := range plan.DeletedSources(old.Plan) {
+	for _, source := range plan.DeletedIngressesAndRoutes(old.Plan) {
 		for _, chain := range s.allChains() {
 			chain.Forget(source)
 		}

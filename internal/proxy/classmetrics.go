@@ -112,9 +112,9 @@ func (s classScrape) collectControllerMetrics(out chan<- prometheus.Metric) {
 
 	// Connections are counted for the listening port as a whole. Report them only if that port uses the settings of an
 	// ingress-nginx class.
-	if s.plan.Port(route.IngressPort(plainPort)).Controller.IsTakenOver() {
-		closed := stats.Closed.Load() // load before Accepted, so that accepted-closed is never negative
-		accepted := stats.Accepted.Load()
+	if s.plan.Port(route.IngressPort(plainPort)).ProxyConfig.IsTakenOver() {
+		closed := stats.ClosedConns.Load() // load before Accepted, so that accepted-closed is never negative
+		accepted := stats.AcceptedConns.Load()
 		sendMetric(out, gauge, "nginx_process_connections", "Open connections of clients.", float64(accepted-closed),
 			"state", "active")
 		for _, state := range []string{"accepted", "handled"} {
@@ -156,7 +156,7 @@ func boolToFloat(b bool) float64 {
 func (s classScrape) classRules(yield func(*table.Rule) bool) {
 	for _, host := range s.plan.Hosts() {
 		for _, rule := range host.AllRules() {
-			if s.isSameClass(rule.Controller) && !yield(rule) {
+			if s.isSameClass(rule.ProxyConfig) && !yield(rule) {
 				return
 			}
 		}
@@ -175,8 +175,8 @@ func (s classScrape) currentConfigVersion() configVersion {
 		fmt.Fprintln(hash, rule.Host, rule)
 	}
 	for ingress := range s.snapshot.Ingresses() {
-		if s.isSameClass(ingress.TakenOverConfig) && ingress.Raw != nil {
-			fmt.Fprintln(hash, ingress.Name, ingress.Raw.Annotations)
+		if s.isSameClass(ingress.TakenOverConfig) && ingress.Unparsed != nil {
+			fmt.Fprintln(hash, ingress.Name, ingress.Unparsed.Annotations)
 		}
 	}
 
@@ -284,6 +284,6 @@ func (s *Server) countConn(conn net.Conn, class *model.ProxyConfig) net.Conn {
 	}
 
 	stats := s.chain.Metrics.Classes.Get(class)
-	stats.Accepted.Add(1)
-	return connlimit.WithCloseHook(socket, func() { stats.Closed.Add(1) })
+	stats.AcceptedConns.Add(1)
+	return connlimit.WithCloseHook(socket, func() { stats.ClosedConns.Add(1) })
 }

@@ -35,13 +35,13 @@ func (a *acceptor) plannedPort(useTLS bool) *table.Port {
 	if a.gateway == nil {
 		return a.entryPoint.plan().Port(route.IngressPort(useTLS))
 	}
-	return filter.LookupPort(a.entryPoint.plan(), a.gateway, useTLS)
+	return filter.LookupGatewayPort(a.entryPoint.plan(), a.gateway, useTLS)
 }
 
 // proxyConfig returns the settings for new connections on the TLS or plain-text port, or nil if there are none.
 func (a *acceptor) proxyConfig(useTLS bool) *model.ProxyConfig {
 	if port := a.plannedPort(useTLS); port != nil {
-		return port.Controller
+		return port.ProxyConfig
 	}
 	return nil
 }

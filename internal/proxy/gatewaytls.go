@@ -24,13 +24,13 @@ var errUnknownServerName = errors.New("the Gateway does not serve the server nam
 // proxy, is to terminate TLS.
 func (t *tlsTerminator) gatewayConfigForClient(conn *helloConn, protocols []string) (*tls.Config, *table.Rule, error) {
 	plan := t.plan()
-	listener := filter.LookupPort(plan, conn.gateway, tlsPort).Listener(conn.serverName)
+	listener := filter.LookupGatewayPort(plan, conn.gateway, tlsPort).Listener(conn.serverName)
 	if listener == nil || !listener.Spec.Valid {
 		return nil, nil, errUnknownServerName
 	}
 
 	// Listeners that forward raw streams, and PostgreSQL clients, can be served only by a TLSRoute.
-	rule := plan.PassthroughRule(conn.gateway.Target, conn.serverName)
+	rule := plan.PassthroughRule(conn.gateway.ListenPort, conn.serverName)
 	switch {
 	case (listener.ForwardsStreams() || conn.sentPostgresSSLRequest) && rule == nil:
 		return nil, nil, errUnknownServerName
@@ -56,13 +56,13 @@ func (t *tlsTerminator) acceptPostgres(conn *clientConn) error {
 	if conn.meta.Gateway == nil {
 		return nil
 	}
-	port := filter.LookupPort(t.plan(), conn.meta.Gateway, tlsPort)
+	port := filter.LookupGatewayPort(t.plan(), conn.meta.Gateway, tlsPort)
 	if port == nil || !port.HasPassthrough {
 		return nil
 	}
 
 	var err error
-	conn.Conn, conn.meta.Postgres, err = postgres.AcceptSSLRequest(conn.Conn)
+	conn.Conn, conn.meta.NeedsPostgresSSLRequest, err = postgres.AcceptSSLRequest(conn.Conn)
 	return err
 }
 

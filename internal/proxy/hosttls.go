@@ -33,7 +33,7 @@ func (t *tlsTerminator) ingressTLSConfig(opts model.TLSOptions, clientAuth *mode
 		config.ClientAuth = tls.RequestClientCert
 		config.SessionTicketsDisabled = true
 		if clientAuth.CAs != nil {
-			config.ClientCAs = clientAuth.CAs.All
+			config.ClientCAs = clientAuth.CAs.AllCAs
 		}
 	}
 	return config

@@ -70,7 +70,7 @@ func TestUnfinishedHeadsOfHTTP3UseUpOnlyTheShareOfTheirClient(t *testing.T) {
 		}
 		last.Read(make([]byte, 1)) // until it is rejected
 	}
-	if _, ok := limits.Budget.AcquireMemory(connlimit.Holder{Client: netip.MustParseAddr("192.0.2.1")}, 1); !ok {
+	if _, ok := limits.Budget.AcquireMemory(connlimit.ClaimOwner{Client: netip.MustParseAddr("192.0.2.1")}, 1); !ok {
 		t.Error("twenty clients of HTTP/3 leave nothing for the clients of TCP")
 	}
 	greedy.CloseWithError(0, "")
@@ -92,7 +92,7 @@ func TestARunningRequestOfHTTP3LeavesTheShareOfHeadsFree(t *testing.T) {
 	}
 	defer res.Body.Close()
 	for i := 0; i < 1<<10 && !budget.IsOverFairShare("(HTTP/3)"); i++ { // until no more is free than the heads hold
-		budget.AcquireMemory(connlimit.Holder{Namespace: fmt.Sprint(i)}, 16<<10)
+		budget.AcquireMemory(connlimit.ClaimOwner{Namespace: fmt.Sprint(i)}, 16<<10)
 	}
 	if !budget.IsOverFairShare("empty") {
 		t.Error("the heads hold more than a namespace without requests")

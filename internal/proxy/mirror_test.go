@@ -72,7 +72,7 @@ func (w *world) sent(copies <-chan string) int {
 
 func TestOnlyAShareOfTheRequestsIsCopied(t *testing.T) {
 	for _, c := range []struct{ weight, total, least, most int }{{0, 10, 0, 0}, {10, 10, 100, 100}, {5, 10, 10, 90}} {
-		w, copies := mirrored(t, model.Mirror{Weight: c.weight, Total: c.total})
+		w, copies := mirrored(t, model.Mirror{Weight: c.weight, WeightTotal: c.total})
 		for range 100 {
 			w.get("http://x/")
 			w.sent(copies)

@@ -139,7 +139,7 @@ func TestParametersOfTheIngressClass(t *testing.T) {
 func TestMistakesInTheParametersOfAClassTrustNobodyAndAnOldReferenceClosesNothing(t *testing.T) {
 	s, web := startSite(t, nil), saying(t, "web")
 	s.apply(classSite(t, web, "use-proxy-protocol: 'true'"))
-	if edge := s.Plan().Port(route.IngressPort(false)).Controller.TrustedProxies; edge.ProxyProtocol ||
+	if edge := s.Plan().Port(route.IngressPort(false)).ProxyConfig.TrustedProxies; edge.ProxyProtocol ||
 		len(edge.Ranges) > 0 {
 		t.Errorf("without ranges, the shared port has %+v", edge)
 	}

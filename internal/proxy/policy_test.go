@@ -188,7 +188,7 @@ func TestACanaryGetsItsShare(t *testing.T) {
 		canary.Name.Name = "canary"
 		canary.Rules = []model.IngressRule{{Host: "x", Paths: []model.IngressPath{{Path: "/",
 			Backend: model.IngressBackend{Service: "new", Port: 80}}}}}
-		canary.Canary = &model.Canary{Header: "X-New", Total: 100}
+		canary.Canary = &model.Canary{Header: "X-New", WeightTotal: 100}
 		e.SetIngress(&canary)
 		e.SetService(newService("new", saying(t, "canary")))
 	})

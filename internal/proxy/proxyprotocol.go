@@ -56,7 +56,7 @@ func (s *Server) proxyHeaderPolicyFor(
 ) (policy proxyHeaderPolicy, expected bool) {
 	policy.timeout = proxyHeaderTimeout
 	if cfg != nil {
-		policy.timeout = cmp.Or(cfg.ClientTimeouts.ProxyHeader, policy.timeout)
+		policy.timeout = cmp.Or(cfg.ClientTimeouts.ProxyProtocolHeader, policy.timeout)
 	}
 
 	// Use the proxy-wide list of trusted load balancers if it is set. Also use it, even if it is empty, for a port without

@@ -24,8 +24,8 @@ func annotated(t *testing.T, annotations map[string]string) model.RoutePolicy {
 		all[annotation.AnnotationPrefix+name] = value
 	}
 	s := annotation.ParseAnnotations(nil, "default", all)
-	if len(s.FailClosed)+len(s.Findings) > 0 {
-		t.Fatalf("%q: closed %q, problems %q", annotations, s.FailClosed, s.Findings)
+	if len(s.FailClosedReasons)+len(s.Findings) > 0 {
+		t.Fatalf("%q: closed %q, problems %q", annotations, s.FailClosedReasons, s.Findings)
 	}
 	return s.Policy
 }

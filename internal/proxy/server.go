@@ -218,7 +218,7 @@ func New(cfg Config) (*Server, error) {
 		Budget:           cfg.Budget,
 		Resolver:         dialer.Resolver,
 		OnBackendFailure: cfg.OnBackendFailure,
-		Metrics:          record.NewMetrics(func(ref model.ObjectRef) bool { return s.Plan().HasSource(ref) }),
+		Metrics:          record.NewMetrics(func(ref model.ObjectRef) bool { return s.Plan().HasIngressOrRoute(ref) }),
 		AccessLogger:     record.AccessLogger{Format: cfg.AccessLog, Writer: cfg.AccessLogWriter},
 		BodyReadTimeout:  cfg.Timeouts.ClientIO,
 		Log:              cfg.Log,

@@ -18,7 +18,7 @@ import (
 func newStreamServer(s *Server) *stream.Server {
 	return stream.New(stream.Config{
 		Netns:               s.cfg.Netns,
-		Sockets:             s.cfg.HandoverSockets,
+		HandoverSockets:     s.cfg.HandoverSockets,
 		Addrs:               s.cfg.Addrs,
 		Dial:                s.chain.Resolver.Dialer.DialBackend,
 		ConnectTimeout:      s.cfg.Timeouts.Connect,
@@ -61,7 +61,7 @@ func (s *Server) admitsStream(class *model.ProxyConfig, peer netip.Addr, socket 
 // readStreamProxyHeader consumes the PROXY protocol header of a TCP stream. It returns a connection that continues
 // after the header, and the client's address.
 func readStreamProxyHeader(c net.Conn, class *model.ProxyConfig) (_ net.Conn, client netip.AddrPort, err error) {
-	timeout := cmp.Or(class.ClientTimeouts.ProxyHeader, proxyHeaderTimeout)
+	timeout := cmp.Or(class.ClientTimeouts.ProxyProtocolHeader, proxyHeaderTimeout)
 	if err := c.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, client, err
 	}

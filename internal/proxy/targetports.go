@@ -69,10 +69,10 @@ func gatewayPortOwner(port *table.Port) *portOwner {
 	return &portOwner{
 		useTLS: port.TLS,
 		gateway: message.GatewayPort{
-			Name:         port.Owner,
-			Target:       port.Number,
-			Public:       port.PublicPort,
-			PublicString: strconv.Itoa(int(port.PublicPort)),
+			Name:             port.Gateway,
+			ListenPort:       port.Number,
+			PublicPort:       port.PublicPort,
+			PublicPortString: strconv.Itoa(int(port.PublicPort)),
 		},
 	}
 }
@@ -81,7 +81,7 @@ func (o portOwner) String() string {
 	if o.class != "" {
 		return fmt.Sprintf("port %d of class %s", route.IngressPort(o.useTLS), o.class)
 	}
-	return fmt.Sprintf("port %d of Gateway %s", o.gateway.Public, o.gateway.Name)
+	return fmt.Sprintf("port %d of Gateway %s", o.gateway.PublicPort, o.gateway.Name)
 }
 
 // targetSocket is one target port in use by one Gateway or class. A change of owner creates a new targetSocket.

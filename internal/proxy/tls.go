@@ -58,7 +58,11 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 	// Passthrough has to replay the ClientHello to the backend. So on ports where passthrough is possible, read through
 	// hello, which records the bytes.
 	batchConn := &wire.BatchConn{Conn: conn.Conn}
-	hello := &helloConn{Conn: batchConn, gateway: conn.meta.Gateway, sentPostgresSSLRequest: conn.meta.Postgres}
+	hello := &helloConn{
+		Conn:                   batchConn,
+		gateway:                conn.meta.Gateway,
+		sentPostgresSSLRequest: conn.meta.NeedsPostgresSSLRequest,
+	}
 	transport := net.Conn(batchConn)
 	if hello.gateway != nil || t.plan().Port(route.IngressPort(tlsPort)).HasPassthrough {
 		transport = hello
@@ -83,7 +87,7 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 	// The proxy terminates TLS itself. Record the session even if the handshake has failed.
 	state := tlsConn.ConnectionState()
 	hello.recordSession(conn.meta, &state)
-	conn.meta.Postgres = hello.sentPostgresSSLRequest || state.NegotiatedProtocol == postgres.ALPN
+	conn.meta.NeedsPostgresSSLRequest = hello.sentPostgresSSLRequest || state.NegotiatedProtocol == postgres.ALPN
 	conn.isHTTP2 = state.NegotiatedProtocol == "h2"
 	conn.passthroughRule = hello.passthroughRule
 	conn.tlsTerminated = true

@@ -66,7 +66,7 @@ func TestTheBudgetPaysForWhatUploadsMaySendAhead(t *testing.T) {
 			budget := connlimit.NewWithCapacity(1<<12, 384<<20, slog.New(slog.DiscardHandler)).Budget
 			free := func() (megabytes int) {
 				for ; ; megabytes++ {
-					claim, ok := budget.AcquireMemory(connlimit.Holder{Namespace: fmt.Sprint(megabytes)}, 1<<20)
+					claim, ok := budget.AcquireMemory(connlimit.ClaimOwner{Namespace: fmt.Sprint(megabytes)}, 1<<20)
 					if !ok {
 						return megabytes
 					}

@@ -32,11 +32,11 @@ import (
 const wait = time.Minute
 
 // engine is that of every world. TestMain runs all tests with each, and under -short with the default one.
-var engine route.Engine
+var engine route.HTTPEngine
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	for _, engine = range []route.Engine{route.EngineMinato, route.EngineStandard} {
+	for _, engine = range []route.HTTPEngine{route.EngineMinato, route.EngineStandard} {
 		if code := m.Run(); code != 0 || testing.Short() || flag.Lookup("test.fuzz").Value.String() != "" {
 			os.Exit(code)
 		}

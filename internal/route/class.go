@@ -100,7 +100,7 @@ func (r addressRoutes) soleClassAtSharedAddress(s *model.Snapshot) *model.ProxyC
 
 // portConfig returns the class settings that currently apply to the Ingress ports, or nil.
 func (r addressRoutes) portConfig() *model.ProxyConfig {
-	return r.table.Port(ingress.HTTPPort).Controller
+	return r.table.Port(ingress.HTTPPort).ProxyConfig
 }
 
 // fallbackHost returns a dummy host that holds the ports' default backend rule, or nil if there is no such rule. This

@@ -29,7 +29,7 @@ func TestThePortsHaveTheSettingsOfAClassOnlyWhereNoOtherClassGetsThem(t *testing
 				e.SetIngress(newIngress(t, "other", "other.test Prefix / web"))
 			}
 		}))
-		if got := plan.Port(IngressPort(false)).Controller == class; got != c.want {
+		if got := plan.Port(IngressPort(false)).ProxyConfig == class; got != c.want {
 			t.Errorf("%s: the shared port has its settings: %t", name, got)
 		}
 	}

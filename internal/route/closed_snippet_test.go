@@ -18,8 +18,8 @@ func TestAClosedHostHasNoProxyPass(t *testing.T) {
 	}
 	unknown, canary := passing(), newIngress(t, "canary", "x Prefix /a b")
 	unknown.EditProtection().ConfigMapReasons = []string{"the ConfigMap has not been read"}
-	canary.Canary, canary.Server.ClientCertificates = &model.Canary{}, true
-	canary.SetProtection(model.UnsupportedProtection{Annotations: []string{"auth-tls-secret"}, CoversHosts: true})
+	canary.Canary, canary.ServerSettings.RequiresClientCertificate = &model.Canary{}, true
+	canary.SetProtection(model.UnsupportedProtection{Annotations: []string{"auth-tls-secret"}, CoversWholeHosts: true})
 	for want, plans := range map[string][]*Plan{
 		"a/a b/in": {New(snapshot(passing()))},
 		"503 404":  {New(snapshot(unknown)), New(snapshot(passing(), canary))},

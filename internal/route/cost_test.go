@@ -25,7 +25,7 @@ func TestFindingThePoolOfAPlainRequestAllocatesNothing(t *testing.T) {
 		paths.Rules = append(paths.Rules, newIngress(t, "a", fmt.Sprintf("paths.example.com Prefix /p%d s1", k)).Rules...)
 	}
 	canary := newIngress(t, "canary", "s2.example.com Prefix / s3")
-	canary.Canary = &model.Canary{Header: "X-New", Weight: 1, Total: 2}
+	canary.Canary = &model.Canary{Header: "X-New", Weight: 1, WeightTotal: 2}
 	p := New(manyHosts(t, 5000).Edit(func(e *model.Editor) {
 		for _, i := range []*model.Ingress{paths, canary, newIngress(t, "wild", "*.example.org Prefix / s1"),
 			passing(newIngress(t, "passed", "passed.example.com Prefix / s1"))} {

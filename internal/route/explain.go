@@ -12,20 +12,20 @@ import (
 
 // Explanation describes where Ingresses route a request, and why other rules do not apply.
 type Explanation struct {
-	Host             string          // host of the Ingress rules that matched; empty for no match or no host
-	Rule             *table.Rule     // nil if no rule matches
-	EffectiveRule    *table.Rule     // Rule with the weights that currently apply; see Plan.EffectiveRule
-	Pool             *Pool           // nil if there is no Rule, or if it does not forward requests
-	TLS              *table.TLSEntry // the TLS entry for the request's host; if nil, the default certificate is used
-	RedirectsToHTTPS bool            // the request is answered with a redirect to HTTPS
-	DirectResponse   bool            // the proxy itself answers, other than with the redirect to HTTPS
-	AmbiguousPath    bool            // the path is rejected with a 400
-	NotFound         bool            // the host has rules, but none for the path
-	Location         string          // the target of a redirect, if it depends only on the URL; may be relative
-	Outcome          string          // a one-sentence summary
-	OtherRules       []string
-	Advice           []string
-	Unserved         model.Findings // Ingresses that name the host but are not served; also listed in Advice
+	Host              string          // host of the Ingress rules that matched; empty for no match or no host
+	Rule              *table.Rule     // nil if no rule matches
+	EffectiveRule     *table.Rule     // Rule with the weights that currently apply; see Plan.EffectiveRule
+	Pool              *Pool           // nil if there is no Rule, or if it does not forward requests
+	TLS               *table.TLSEntry // the TLS entry for the request's host; if nil, the default certificate is used
+	RedirectsToHTTPS  bool            // the request is answered with a redirect to HTTPS
+	DirectResponse    bool            // the proxy itself answers, other than with the redirect to HTTPS
+	AmbiguousPath     bool            // the path is rejected with a 400
+	NotFound          bool            // the host has rules, but none for the path
+	Location          string          // the target of a redirect, if it depends only on the URL; may be relative
+	Outcome           string          // a one-sentence summary
+	OtherRules        []string
+	Advice            []string
+	UnservedIngresses model.Findings // Ingresses that name the host but are not served; also listed in Advice
 }
 
 // Explain traces a request with the same lookups that the proxy uses. path is escaped, as clients send it.
@@ -58,7 +58,7 @@ func (p *Plan) Explain(host, path string, https bool) Explanation {
 		return e
 	}
 	e.Host = matchedHost.Name
-	e.OtherRules = append(e.OtherRules, p.ingresses.HostRejections(matchedHost)...)
+	e.OtherRules = append(e.OtherRules, p.ingresses.DescribeRejectedIngresses(matchedHost)...)
 
 	// For TLS passthrough, the host's passthrough rule applies. Otherwise look up the path. failure is what the client
 	// sees if no backend is usable.
@@ -92,8 +92,8 @@ func (p *Plan) explainUnknownHost(e *Explanation, req *exampleRequest, port *tab
 		}
 	}
 
-	e.Unserved = ingress.UnservedFindings(p.snapshot, req.host)
-	e.Advice = e.Unserved.Texts()
+	e.UnservedIngresses = ingress.UnservedFindings(p.snapshot, req.host)
+	e.Advice = e.UnservedIngresses.Texts()
 }
 
 // explainResult sets e.Outcome from the result of the route lookup. failure describes what the client sees if no
@@ -101,7 +101,7 @@ func (p *Plan) explainUnknownHost(e *Explanation, req *exampleRequest, port *tab
 func (p *Plan) explainResult(
 	e *Explanation, req *exampleRequest, result table.Result, path table.Path, failure string,
 ) {
-	if result.TLSSettings.RefusesAll(req.https) {
+	if result.TLSSettings.RefusesAllRequests(req.https) {
 		e.Rule = nil
 		e.Outcome = fmt.Sprintf("error 403: host %s needs a client certificate, and none is asked for", req.host)
 		e.Advice = []string{"auth-tls-match-cn needs HTTPS, and another auth-tls-verify-client than off"}
@@ -141,7 +141,7 @@ func (p *Plan) explainResult(
 		e.RedirectsToHTTPS = true
 		e.Location = "https://" + req.host + policy.ProxyOptions.URIAfterRedirect(req.path)
 		e.Outcome = fmt.Sprintf("redirected (%d) to %s, there by %s",
-			e.Rule.Controller.RedirectCode(), e.Location, e.EffectiveRule)
+			e.Rule.ProxyConfig.RedirectCode(), e.Location, e.EffectiveRule)
 	default:
 		e.Pool = p.servingPool(e.EffectiveRule)
 		e.explainForwarding(failure)

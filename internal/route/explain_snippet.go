@@ -76,7 +76,7 @@ func (e *Explanation) addSnippetDetails(req *exampleRequest) {
 
 	result := e.Rule.SnippetResult
 	isForwarded := !e.DirectResponse && !e.RedirectsToHTTPS
-	if result.Rewritten && e.DirectResponse {
+	if result.PathRewritten && e.DirectResponse {
 		e.Outcome += ", after a rewrite to " + result.Path.Escaped
 	} else if result.Query != "" && isForwarded {
 		e.Outcome += "; the query is " + result.Query
@@ -113,7 +113,7 @@ func isDivertedBySnippet(rule *table.Rule) bool {
 	if rule == nil || rule.SnippetResult == nil {
 		return false
 	}
-	return rule.SnippetResult.BaseRule == nil || rule.SnippetResult.Rewritten
+	return rule.SnippetResult.BaseRule == nil || rule.SnippetResult.PathRewritten
 }
 
 func snippetAttributes(rule *table.Rule) []string {

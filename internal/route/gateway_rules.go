@@ -61,7 +61,7 @@ func (p *Plan) listenerRules(gw *model.Gateway, listener *model.Listener) []Gate
 	var rules []GatewayRule
 	mostSpecificFirst := func(a, b *table.Host) int { return CompareHostnames(a.Name, b.Name) }
 	for _, host := range slices.SortedFunc(compiled.Hosts.All(), mostSpecificFirst) {
-		for _, rule := range slices.Concat(host.Streams, host.Rules.All()) {
+		for _, rule := range slices.Concat(host.TLSStreamRules, host.Rules.All()) {
 			route := p.snapshot.GatewayAPI.Route(rule.Source)
 			rules = append(rules, GatewayRule{Rule: rule, Host: host.Name, Spec: &route.Rules[rule.Index]})
 		}
@@ -224,8 +224,8 @@ func DescribeFilters(rule *model.RouteRule) []string {
 
 func describeMirror(mirror model.RouteMirror) string {
 	text := "mirror to " + BackendName(mirror.Backend)
-	if mirror.Weight < mirror.Total {
-		fraction := float64(mirror.Weight) / float64(mirror.Total)
+	if mirror.Weight < mirror.WeightTotal {
+		fraction := float64(mirror.Weight) / float64(mirror.WeightTotal)
 		text = fmt.Sprintf("mirror %s to %s", FormatPercent(fraction), BackendName(mirror.Backend))
 	}
 	if mirror.Backend.Problem != nil {
@@ -304,7 +304,7 @@ func describeRedirect(redirect *model.Redirect) string {
 }
 
 func describePathChange(change *model.PathModifier) string {
-	if change.Prefix {
+	if change.ReplacePrefixOnly {
 		return "the prefix to " + cmp.Or(change.Value, "/")
 	}
 	return "the path to " + change.Value

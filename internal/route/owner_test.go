@@ -14,7 +14,7 @@ func inNamespace(namespace string, i *model.Ingress) *model.Ingress {
 }
 
 func TestAHostBelongsToTheNamespaceOfItsOldestIngress(t *testing.T) {
-	alias := func(i *model.Ingress) *model.Ingress { i.Rules[0].Alias = true; return i }
+	alias := func(i *model.Ingress) *model.Ingress { i.Rules[0].IsAlias = true; return i }
 	shares := func(i *model.Ingress) *model.Ingress { i.SharesHosts = true; return i }
 	canary := func(i *model.Ingress) *model.Ingress { i.Canary = &model.Canary{}; return i }
 	ours := newIngress(t, "b", "x.example.com Prefix / web")

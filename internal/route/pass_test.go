@@ -12,7 +12,7 @@ import (
 func takeOver(i *model.Ingress, g *nginx.GlobalConfig, name, snippet string) *model.Ingress {
 	s := nginx.ParseAnnotations(g, i.Name.Namespace, map[string]string{nginx.AnnotationPrefix + name: snippet})
 	i.SetPolicy(s.Policy)
-	i.Server.Snippet, i.Findings = s.ServerSnippet, s.Findings
+	i.ServerSettings.Snippet, i.Findings = s.ServerSnippet, s.Findings
 	i.TakenOver, i.TakenOverConfig = true, &g.ProxyConfig
 	return i
 }

@@ -28,7 +28,7 @@ func passed(p *Plan, name string) string {
 
 func TestTheBackendOfTheRootEndsTheTLSOfTheWholeHost(t *testing.T) {
 	redirecting := newIngress(t, "d", "x.example.com")
-	redirecting.Rules[0] = model.IngressRule{Host: "www.x.example.com", Alias: true, RedirectTo: "x.example.com"}
+	redirecting.Rules[0] = model.IngressRule{Host: "www.x.example.com", IsAlias: true, RedirectTo: "x.example.com"}
 	regex := passing(newIngress(t, "regex", "regex.example.com Prefix /(.*) web"))
 	regex.UseRegex = true
 	p := New(snapshot(

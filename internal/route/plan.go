@@ -159,7 +159,7 @@ func hostRules(host *table.Host) []*table.Rule {
 	}
 
 	rules := append(host.AllRules(), hostRules(host.NativeVariant)...)
-	for _, h := range append(slices.Clip(host.Partitions), host) {
+	for _, h := range append(slices.Clip(host.NamespacePartitions), host) {
 		if h.ServerBlock != nil { // its snippet may contain a proxy_pass
 			rules = append(rules, h.ServerBlock)
 		}
@@ -208,14 +208,14 @@ func (p *Plan) PoolChanges(older *Plan, changed func(name table.PoolName, pool *
 	p.pools.Diff(older.pools, func(name table.PoolName, _, pool *Pool) { changed(name, pool) })
 }
 
-// HasSource reports whether the Ingress or route that a rule was compiled from still exists.
-func (p *Plan) HasSource(source table.ObjectRef) bool {
+// HasIngressOrRoute reports whether the Ingress or route that a rule was compiled from still exists.
+func (p *Plan) HasIngressOrRoute(source table.ObjectRef) bool {
 	isIngress := source == ingress.Ref(source.ObjectName)
 	return (isIngress && p.snapshot.Ingress(source.ObjectName) != nil) || p.snapshot.GatewayAPI.Route(source) != nil
 }
 
-// DeletedSources returns the Ingresses and routes that were deleted since an older plan.
-func (p *Plan) DeletedSources(older *Plan) []table.ObjectRef {
+// DeletedIngressesAndRoutes returns the Ingresses and routes that were deleted since an older plan.
+func (p *Plan) DeletedIngressesAndRoutes(older *Plan) []table.ObjectRef {
 	var deleted []table.ObjectRef
 	routes := p.snapshot.GatewayAPI.Routes
 	routes.Diff(older.snapshot.GatewayAPI.Routes, func(ref model.ObjectRef, _, current *model.Route) {

@@ -49,7 +49,8 @@ const (
 // requestsFailText in format with requestsFallBackText. A missing Service or port is marked as Shared, which means that
 // ingress-nginx has the same problem.
 func (p *Pool) setProblem(code model.Code, format string, args ...any) {
-	problem := code.Findingf(format, args...).CausedBy("Service", p.Name.Service).SharedIf(code != model.BackendInvalid)
+	problem := code.Findingf(format, args...).CausedBy("Service",
+		p.Name.Service).AlsoInReplacedIf(code != model.BackendInvalid)
 	p.Problem = new(problem)
 
 	canaryFormat := strings.Replace(format, requestsFailText, requestsFallBackText, 1)

@@ -31,7 +31,7 @@ func someIngress(t *rapid.T, name string) *model.Ingress {
 		i.Name.Namespace, i.SharesHosts = "other", rapid.Bool().Draw(t, "shares hosts")
 	}
 	if rapid.IntRange(0, 5).Draw(t, "canary") == 0 {
-		i.Canary = &model.Canary{Header: "X-New", Weight: 1, Total: 2}
+		i.Canary = &model.Canary{Header: "X-New", Weight: 1, WeightTotal: 2}
 	}
 	if rapid.IntRange(0, 3).Draw(t, "protected") == 0 {
 		protected(i, false)
@@ -202,7 +202,7 @@ func someEdit(t *rapid.T, e *model.Editor) {
 		if alias := someHosts.Draw(t, "alias"); alias != "" && len(i.Rules) > 0 &&
 			!slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool { return r.Host == alias }) &&
 			rapid.Bool().Draw(t, "has it") {
-			i.Rules = append(i.Rules, model.IngressRule{Host: alias, Alias: true})
+			i.Rules = append(i.Rules, model.IngressRule{Host: alias, IsAlias: true})
 		}
 		i.EditPolicy().Access = someAccess.Draw(t, "access")
 		e.SetIngress(i)

@@ -86,7 +86,7 @@ func TestAHiddenProtectedPathIsReported(t *testing.T) {
 		for _, i := range []*model.Ingress{open, api} {
 			got := p.Findings(i.Name).Texts()
 			if strings.Contains(fmt.Sprint(got), "hides the protected path") != c.hidden ||
-				slices.ContainsFunc(p.Findings(i.Name), func(f model.Finding) bool { return !f.Shared }) {
+				slices.ContainsFunc(p.Findings(i.Name), func(f model.Finding) bool { return !f.AlsoInReplaced }) {
 				t.Errorf("%+v: %s is told %q", c, i.Name, got)
 			}
 		}

@@ -178,8 +178,8 @@ func TestAnExpressionThatIsNotSupportedMatchesNothing(t *testing.T) {
 
 func TestAliasesYieldToRealHosts(t *testing.T) {
 	i := newIngress(t, "a", "x.example.com Prefix / web")
-	i.Rules = append(i.Rules, model.IngressRule{Host: "y.example.com", Paths: i.Rules[0].Paths, Alias: true},
-		model.IngressRule{Host: "www.x.example.com", Alias: true, RedirectTo: "x.example.com"})
+	i.Rules = append(i.Rules, model.IngressRule{Host: "y.example.com", Paths: i.Rules[0].Paths, IsAlias: true},
+		model.IngressRule{Host: "www.x.example.com", IsAlias: true, RedirectTo: "x.example.com"})
 	p := New(snapshot(i))
 	if got := service(p, "y.example.com", "/"); got != "web" {
 		t.Errorf("the alias goes to %s", got)
@@ -201,9 +201,10 @@ func TestAliasesYieldToRealHosts(t *testing.T) {
 func TestCanaries(t *testing.T) {
 	main := newIngress(t, "b", "x Prefix / web", "x Prefix /api api")
 	canary := newIngress(t, "c", "x Prefix / new", "x Prefix /gone new")
-	canary.Canary = &model.Canary{Header: "X-New", Cookie: "new", Weight: 20, Total: 100}
+	canary.Canary = &model.Canary{Header: "X-New", Cookie: "new", Weight: 20, WeightTotal: 100}
 	second, foreign := newIngress(t, "d", "x Prefix / second"), newIngress(t, "e", "x Prefix /api evil")
-	second.Canary, foreign.Canary, foreign.Name.Namespace = &model.Canary{}, &model.Canary{Weight: 100, Total: 100}, "other"
+	second.Canary, foreign.Canary, foreign.Name.Namespace = &model.Canary{}, &model.Canary{Weight: 100,
+		WeightTotal: 100}, "other"
 	p := New(snapshot(main, canary, second, foreign))
 	if got := problems(p, "c"); !strings.Contains(got, `no requests for path "/gone"`) {
 		t.Errorf("the canary is told %q", got)

@@ -9,7 +9,7 @@ import (
 )
 
 func withAlias(i *model.Ingress, alias string) *model.Ingress {
-	i.Rules = append(i.Rules, model.IngressRule{Host: alias, Alias: true})
+	i.Rules = append(i.Rules, model.IngressRule{Host: alias, IsAlias: true})
 	return i
 }
 
@@ -39,7 +39,7 @@ func TestAnAliasHasAllIngressesOfItsHost(t *testing.T) {
 	admin := withPassword(newIngress(t, "b", "x.example.com Prefix /admin admin", "tls x.example.com"))
 	admin.TLS[0].Certificate = certificate("*.example.com")
 	canary := newIngress(t, "c", "x.example.com Prefix / new")
-	canary.Canary = &model.Canary{Weight: 100, Total: 100}
+	canary.Canary = &model.Canary{Weight: 100, WeightTotal: 100}
 	p := New(snapshot(site)).Next(snapshot(site, admin, canary))
 	if r := routeOf(t, p, "y.example.com/admin/x"); r.FirstPool().Service.Name != "admin" || r.Policy.Access == nil {
 		t.Errorf("/admin at the alias: %s", r)
@@ -64,7 +64,7 @@ func TestACanaryForAnAliasVerifiesItsBackends(t *testing.T) {
 	site.EditPolicy().Upstream.Protocol = model.HTTPS
 	site.EditPolicy().TLS = &model.TLSPolicy{BackendTLS: &model.BackendTLS{Verify: true, ServerName: "web.internal"}}
 	canary := newIngress(t, "c", "y.example.com Prefix / new")
-	canary.Canary = &model.Canary{Weight: 100, Total: 100}
+	canary.Canary = &model.Canary{Weight: 100, WeightTotal: 100}
 	p := New(snapshot(site, canary))
 
 	want := routeOf(t, p, "x.example.com/").FirstPool().Upstream
@@ -117,7 +117,7 @@ func TestSettingsOfAHostReachItsOtherIngresses(t *testing.T) {
 	web, secure := newIngress(t, "a", "x Prefix / web"), newIngress(t, "b", "x Prefix /secure secure")
 	secure.EditPolicy().Upstream.Protocol = model.HTTPS
 	verifying := protected(newIngress(t, "c", "x Prefix /c c"), false)
-	verifying.Server.VerifiesBackends = true
+	verifying.ServerSettings.VerifiesBackends = true
 	p := New(snapshot(web, secure, verifying))
 	if got := service(p, "x", "/") + service(p, "x", "/secure"); got != "web503" {
 		t.Errorf("beside proxy-ssl-verify: %s", got)
@@ -127,14 +127,15 @@ func TestSettingsOfAHostReachItsOtherIngresses(t *testing.T) {
 	}
 	for certificates, want := range map[bool]string{true: "503", false: "web"} {
 		canary := protected(newIngress(t, "c", "x Prefix / new"), true)
-		canary.Canary, canary.Server.ClientCertificates = &model.Canary{}, certificates
+		canary.Canary, canary.ServerSettings.RequiresClientCertificate = &model.Canary{}, certificates
 		if got := service(New(snapshot(web, canary)), "x", "/"); got != want {
 			t.Errorf("a canary with client certificates %t: %s, want %s", certificates, got, want)
 		}
 	}
 	framed := newIngress(t, "c", "x Prefix /c c")
-	framed.Server.Snippet = &model.Snippet{}
-	framed.Server.Snippet.Headers = []model.Header{{Name: "X-Frame-Options", Value: model.Template{{Literal: "DENY"}}}}
+	framed.ServerSettings.Snippet = &model.Snippet{}
+	framed.ServerSettings.Snippet.Headers = []model.Header{{Name: "X-Frame-Options",
+		Value: model.Template{{Literal: "DENY"}}}}
 	if r := routeOf(t, New(snapshot(web, framed)), "x/"); len(r.Policy.ResponseHeaders) != 1 {
 		t.Errorf("the headers of a server-snippet are missing: %v", r.Policy.ResponseHeaders)
 	}
@@ -152,7 +153,7 @@ func TestANamespaceClosesForeignRulesWithoutAHostOnlyIfHostsAreShared(t *testing
 
 func TestACanaryOfADefaultBackendIsReported(t *testing.T) {
 	canary := newIngress(t, "b", "default new")
-	canary.Canary = &model.Canary{Weight: 50, Total: 100}
+	canary.Canary = &model.Canary{Weight: 50, WeightTotal: 100}
 	p := New(snapshot(newIngress(t, "a", "default web"), canary))
 	if got := problems(p, "b"); !strings.Contains(got, "no requests") {
 		t.Errorf("it is told %q", got)

@@ -12,7 +12,7 @@ type Settings struct {
 	TrustedProxies []netip.Prefix `json:"trustedProxies,omitempty"`
 	// ProxyProtocol lists the addresses of load balancers whose connections start with a PROXY protocol header.
 	ProxyProtocol []netip.Prefix `json:"proxyProtocol,omitempty"`
-	Engine        Engine         `json:"engine,omitempty"`
+	Engine        HTTPEngine     `json:"engine,omitempty"`
 }
 
 // TrustsProxies reports whether any proxy or load balancer is trusted to report the client's address.
@@ -36,18 +36,18 @@ func ParseLogFormat(text string) (LogFormat, error) {
 	return "", fmt.Errorf("%q is no format of the access log; choose %s or %s", text, LogJSON, LogCombined)
 }
 
-// Engine selects the implementation of HTTP/1.1, and of HTTP/2 towards clients. The empty value means EngineMinato.
-type Engine string
+// HTTPEngine selects the implementation of HTTP/1.1, and of HTTP/2 towards clients. The empty value means EngineMinato.
+type HTTPEngine string
 
 // The HTTP engines. EngineStandard is net/http, which is always used for HTTP/2 towards backends.
 const (
-	EngineMinato   Engine = "minato"
-	EngineStandard Engine = "standard"
+	EngineMinato   HTTPEngine = "minato"
+	EngineStandard HTTPEngine = "standard"
 )
 
 // ParseEngine parses the name of an HTTP engine.
-func ParseEngine(text string) (Engine, error) {
-	switch e := Engine(text); e {
+func ParseEngine(text string) (HTTPEngine, error) {
+	switch e := HTTPEngine(text); e {
 	case "", EngineMinato, EngineStandard:
 		return e, nil
 	}

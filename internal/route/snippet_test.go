@@ -18,8 +18,9 @@ func annotate(i *model.Ingress, pairs ...string) *model.Ingress {
 	}
 	s := nginx.ParseAnnotations(nil, i.Name.Namespace, all)
 	i.SetPolicy(s.Policy)
-	i.UseRegex, i.Server.Snippet = s.UseRegex, s.ServerSnippet
-	i.SetProtection(model.UnsupportedProtection{Annotations: s.FailClosed, CoversHosts: s.FailClosedHosts})
+	i.UseRegex, i.ServerSettings.Snippet = s.UseRegex, s.ServerSnippet
+	i.SetProtection(model.UnsupportedProtection{Annotations: s.FailClosedReasons,
+		CoversWholeHosts: s.FailsWholeHostClosed})
 	i.Findings = s.Findings
 	return i
 }

@@ -94,13 +94,13 @@ func RuleAttributes(host *table.Host, rule *table.Rule) []string {
 
 	// Rules without a host have separate TLS settings for each namespace.
 	security := host.TLSSettings
-	for _, partition := range host.Partitions {
+	for _, partition := range host.NamespacePartitions {
 		if partition.OwnerNamespace == rule.Source.Namespace {
 			security = partition.TLSSettings
 		}
 	}
 	attrs = append(attrs, security.Attributes()...)
-	attrs = append(attrs, rule.Controller.ParameterKeys()...)
+	attrs = append(attrs, rule.ProxyConfig.ParameterKeys()...)
 
 	// Redact the Host value separately. "user:password@host" has no scheme, so redact.Texts would miss the password.
 	policy := *rule.Policy
@@ -127,7 +127,7 @@ func plainHTTPAttribute(host *table.Host, rule *table.Rule) string {
 	hasTLS := host.TLS.ForNamespace(rule.Source.Namespace) != nil
 	switch {
 	case mode == model.RedirectAlways || (mode == model.RedirectTLSHosts && hasTLS):
-		return fmt.Sprint("http=", rule.Controller.RedirectCode())
+		return fmt.Sprint("http=", rule.ProxyConfig.RedirectCode())
 	case mode == model.RedirectNever:
 		return "http=served"
 	}

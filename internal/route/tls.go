@@ -26,7 +26,7 @@ func (p *Plan) TLSOptions(number uint16, sni string) (options model.TLSOptions, 
 
 	// Use the TLS options of the host's own class. If the name matches only rules without a host, or none, use the options
 	// of the port's class.
-	class := port.Controller
+	class := port.ProxyConfig
 	isKnownHost := host != nil && host.Name != ""
 	if isKnownHost {
 		class = security.ProxyConfig

@@ -113,7 +113,7 @@ func service(p *Plan, host, path string) string {
 
 // protected is the Ingress with an annotation that asks for protection, of its whole hosts or of its paths.
 func protected(i *model.Ingress, hosts bool) *model.Ingress {
-	i.SetProtection(model.UnsupportedProtection{Annotations: []string{"auth"}, CoversHosts: hosts})
+	i.SetProtection(model.UnsupportedProtection{Annotations: []string{"auth"}, CoversWholeHosts: hosts})
 	return i
 }
 

@@ -30,23 +30,23 @@ func (r *runner) startAPI() error {
 	warn := func(text string) { r.Printf("  warning: %s", text) }
 	gateways := gatewayapi.Installer{Bundle: bundle.Embedded(), Disabled: r.cfg.NoGatewayAPI, Notify: warn}
 	api, err := apiserver.Start(r.Context(), apiserver.Config{
-		Dir:                 r.inst.StateDir,
-		Listeners:           append([]net.Listener{r.apiLoopbackListener, nodeListener}, r.publishedPorts.APIListeners...),
-		AdvertiseAddr:       r.apiAddr(),
-		ServiceCIDRs:        r.cfg.ServiceCIDRs(),
-		DNSAddrs:            r.cfg.DNSAddrs(),
-		ClusterDomain:       r.cfg.ClusterDomain,
-		MachineAddrs:        r.machineAddrs,
-		NodePortRange:       apiserver.PortRange{First: 30000, Last: 32767},
-		Dial:                r.dialForAPIServer,
-		Log:                 r.opt.Log,
-		CertificateLifetime: r.cfg.CertificateLifetime,
-		EventTTL:            r.cfg.EventTTL,
-		Notify:              warn,
-		Seed:                gateways.Seed,
-		PolicyWarning:       r.policyEnforcer.policyWarning,
-		InstanceHandler:     r.startupGate,
-		Services:            r.startupGate,
+		Dir:                  r.inst.StateDir,
+		Listeners:            append([]net.Listener{r.apiLoopbackListener, nodeListener}, r.publishedPorts.APIListeners...),
+		AdvertiseAddr:        r.apiAddr(),
+		ServiceCIDRs:         r.cfg.ServiceCIDRs(),
+		DNSAddrs:             r.cfg.DNSAddrs(),
+		ClusterDomain:        r.cfg.ClusterDomain,
+		MachineAddrs:         r.machineAddrs,
+		NodePortRange:        apiserver.PortRange{First: 30000, Last: 32767},
+		Dial:                 r.dialForAPIServer,
+		Log:                  r.opt.Log,
+		CertificateLifetime:  r.cfg.CertificateLifetime,
+		EventTTL:             r.cfg.EventTTL,
+		Notify:               warn,
+		Seed:                 gateways.Seed,
+		NetworkPolicyWarning: r.policyEnforcer.policyWarning,
+		InstanceHandler:      r.startupGate,
+		ServiceDialer:        r.startupGate,
 	})
 	if err != nil {
 		return err
@@ -80,7 +80,7 @@ func (r *runner) chooseAPIPort() (err error) {
 			r.OnClose(func() { r.apiLoopbackListener.Close() })
 			return nil
 		}
-		if r.opt.FixedAPIPort || r.cfg.Publish { // with --publish, the container engine forwards only this port
+		if r.opt.FixedAPIPort || r.cfg.PublishPorts { // with --publish, the container engine forwards only this port
 			break
 		}
 		r.cfg.APIPort++

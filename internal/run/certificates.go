@@ -19,13 +19,13 @@ func (r *runner) watchCertificates(ctx context.Context) error {
 		var findings []status.Observation
 		interval := time.Second
 		if warning, err := api.CheckCertificates(); err != nil {
-			findings = append(findings, status.Observation{Part: "certificates", Text: err.Error(), Broken: true})
+			findings = append(findings, status.Observation{Subsystem: "certificates", Text: err.Error(), Broken: true})
 		} else if warning != "" {
-			findings = append(findings, status.Observation{Part: "certificates", Text: warning})
+			findings = append(findings, status.Observation{Subsystem: "certificates", Text: warning})
 		}
 
 		for _, warning := range api.ClientExpiryWarnings() {
-			findings = append(findings, status.Observation{Part: "certificates", Text: warning})
+			findings = append(findings, status.Observation{Subsystem: "certificates", Text: warning})
 		}
 
 		// Write the admin certificate to the kubeconfigs if it has changed. After a failure, retry less often.
@@ -40,8 +40,8 @@ func (r *runner) watchCertificates(ctx context.Context) error {
 			} else {
 				interval = 10 * time.Second
 				findings = append(findings, status.Observation{
-					Part: "certificates",
-					Text: "a kubeconfig lacks the renewed certificate: " + err.Error(),
+					Subsystem: "certificates",
+					Text:      "a kubeconfig lacks the renewed certificate: " + err.Error(),
 				})
 			}
 		}

@@ -250,9 +250,11 @@ func (r *runner) nodeConfig(n *fleet.Node, api statuswriter.API, events *statusw
 		Sockets:             r.sockets,
 		Log:                 r.opt.Log.With("node", n.Name),
 		KeepDeadConnections: r.cfg.KeepDeadConnections,
-		RecordWarning:       func(s model.ServiceName, reason, text string) { events.Warn(n.Name, s, reason, text) },
-		ExcludedServices:    map[model.ServiceName]bool{model.DNSService: true},
-		Collectors:          []prometheus.Collector{r.connLimits, r.policyEnforcer.Collector(n.Name)},
+		RecordWarning: func(s model.ServiceName, reason, text string) {
+			events.WarnAboutService(n.Name, s, reason, text)
+		},
+		ExcludedServices: map[model.ServiceName]bool{model.DNSService: true},
+		Collectors:       []prometheus.Collector{r.connLimits, r.policyEnforcer.Collector(n.Name)},
 		Dataplane: &node.DataplaneConfig{
 			ServiceCIDRs:       r.network.ServiceRanges(),
 			IPv4Only:           !r.cfg.HasIPv6(),
@@ -260,10 +262,10 @@ func (r *runner) nodeConfig(n *fleet.Node, api statuswriter.API, events *statusw
 		},
 		DNS: n.DNS,
 		LoadBalancer: &node.LoadBalancerConfig{
-			SingleNode:      r.cfg.HostIsNode,
-			OnSessionChange: events.RecordBGPSession,
-			AwaitTurn:       r.fleet.AcquireBGPReset,
-			IsNodeMAC:       NetworkConfig(r.inst, r.cfg, r.opt.Log).IsNodeMAC,
+			SingleNode:          r.cfg.HostIsNode,
+			OnSessionChange:     events.RecordBGPSession,
+			AcquireBGPResetLock: r.fleet.AcquireBGPResetLock,
+			IsNodeMAC:           NetworkConfig(r.inst, r.cfg, r.opt.Log).IsNodeMAC,
 		},
 		Ingress: &node.IngressConfig{
 			Settings:               r.cfg.Ingress,
@@ -273,11 +275,11 @@ func (r *runner) nodeConfig(n *fleet.Node, api statuswriter.API, events *statusw
 			DefaultCertificateFile: filepath.Join(r.inst.StateDir, "ingress-default.pem"),
 			ClusterDomain:          r.cfg.ClusterDomain,
 			Nameservers:            r.cfg.UpstreamDNS,
-			Budget:                 r.connLimits.Budget,
-			OnFailure:              api.RecordRequestFailure,
+			ConnectionBudget:       r.connLimits.Budget,
+			OnBackendFailure:       api.RecordRequestFailure,
 		},
 	}
-	if r.cfg.NetworkPolicy != netpol.Off {
+	if r.cfg.NetworkPolicyMode != netpol.Off {
 		cfg.Ingress.Dial = r.policyEnforcer.Dialer(netns.FromPath(n.Netns))
 	}
 
@@ -370,7 +372,7 @@ func (r *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 		SeccompDir:          filepath.Join(r.inst.StateDir, "seccomp"),
 		CgroupRoot:          r.inst.CgroupRoot(),
 		Evictor:             evictor,
-		OnStartCheck:        func(err error) { r.reportPodStartError(n.Name, err) },
+		OnPodStartCheck:     func(err error) { r.reportPodStartError(n.Name, err) },
 		RuntimeDirs:         r.containerd.PodDirs(),
 		RuntimeBinaries:     r.containerd.PodBinaries(),
 		LeaseInterval:       nodeLeaseInterval,
@@ -390,9 +392,9 @@ func (r *runner) reportPodStartError(node string, cause error) {
 	var findings []status.Observation
 	if cause != nil {
 		findings = append(findings, status.Observation{
-			Part:   "pods",
-			Broken: true,
-			Text:   "no pod can start on " + node + ": " + strings.Join(strings.Fields(cause.Error()), " "),
+			Subsystem: "pods",
+			Broken:    true,
+			Text:      "no pod can start on " + node + ": " + strings.Join(strings.Fields(cause.Error()), " "),
 		})
 	}
 	r.statusBoard.SetFindings("pods of "+node, findings...)
@@ -423,16 +425,16 @@ func (r *runner) startControlSocket(newPodLookup func(context.Context) *podlooku
 	}
 
 	backend := control.NewBackend(control.Config{
-		Instance:         r.inst,
-		Settings:         r.cfg,
-		Source:           r.snapshotBuilder,
-		Board:            r.statusBoard,
-		Fleet:            r.fleet,
-		Network:          r.network,
-		ExcludedServices: map[model.ServiceName]bool{model.DNSService: true},
-		Pods:             newPodLookup,
-		Policies:         r.policyEnforcer.Enforcer,
-		Log:              r.opt.Log,
+		Instance:          r.inst,
+		Settings:          r.cfg,
+		Source:            r.snapshotBuilder,
+		Board:             r.statusBoard,
+		Fleet:             r.fleet,
+		Network:           r.network,
+		NodeLocalServices: map[model.ServiceName]bool{model.DNSService: true},
+		NewPodLookup:      newPodLookup,
+		Policies:          r.policyEnforcer.Enforcer,
+		Log:               r.opt.Log,
 	})
 
 	backend.PausePodSync = r.pauseKubelets

@@ -82,7 +82,7 @@ func (r *runner) startNetwork() error {
 func (r *runner) reportHostProblems(problems []nodes.HostProblem) {
 	var findings []status.Observation
 	for _, f := range problems {
-		findings = append(findings, status.Observation{Part: "host", Text: f.Text, Broken: f.Broken})
+		findings = append(findings, status.Observation{Subsystem: "host", Text: f.Text, Broken: f.IsError})
 	}
 	r.statusBoard.SetFindings("host", findings...)
 }
@@ -118,7 +118,7 @@ func (r *runner) createFleet(conditions map[string]string) error {
 		DialAPI:        r.dialAPI,
 	}
 	if !r.cfg.HostIsNode {
-		fleetCfg.WitnessAddr = r.cfg.HostAddrs()[0]
+		fleetCfg.HostHeartbeatAddr = r.cfg.HostAddrs()[0]
 	}
 
 	var err error
@@ -151,7 +151,7 @@ func (r *runner) findMachineAddrs() []netip.Addr {
 	if r.cfg.HostIsNode {
 		return r.cfg.Nodes[0].Addrs
 	}
-	if r.cfg.Publish {
+	if r.cfg.PublishPorts {
 		if addrs, ok := container.EngineHostAddrs(r.Context()); ok {
 			if len(addrs) == 0 {
 				r.Printf("  warning: host.minato.internal has no address; create the container with " +
@@ -201,7 +201,7 @@ func (r *runner) probeLANAddrs() error {
 	reserve := func(inUse map[netip.Addr]string) {
 		r.snapshotBuilder.Update(func(b *source.Batch) { b.LoadBalancing.ReservedAddrs = inUse })
 	}
-	r.neighbourProber = machine.NewNeighbors(r.cfg.Nodes[0].Addrs, reserve, r.opt.Log)
+	r.neighbourProber = machine.NewNeighborProber(r.cfg.Nodes[0].Addrs, reserve, r.opt.Log)
 	return machine.ProbeAddressConflicts(r.Context(), r.neighbourProber, r.cfg.LoadBalancerRanges, r.Reporter)
 }
 
@@ -217,7 +217,7 @@ func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger
 		Resolvers:   resolverAddrs(cfg),
 	}
 
-	_, networkCfg.DNSZonePort = cfg.Zone()
+	_, networkCfg.DNSZonePort = cfg.LANZoneNameAndPort()
 	for _, f := range cfg.Families {
 		family := nodes.Family{NodeCIDR: f.NodeCIDR, PodCIDR: f.PodCIDR, ServiceCIDR: f.ServiceCIDR}
 		if !cfg.HostIsNode {

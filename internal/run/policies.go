@@ -69,19 +69,19 @@ func (r *runner) createEnforcer(writers statuswriter.API) (err error) {
 		return err
 	}
 
-	if r.cfg.NetworkPolicy == "" {
-		hasPolicies, err := kube.HasPolicies(r.Context(), writers.Client)
+	if r.cfg.NetworkPolicyMode == "" {
+		hasPolicies, err := kube.HasNetworkPolicies(r.Context(), writers.Client)
 		if err != nil {
 			return err
 		}
-		r.cfg.NetworkPolicy = netpol.InitialMode(hasPolicies)
+		r.cfg.NetworkPolicyMode = netpol.InitialMode(hasPolicies)
 		if err := r.inst.SaveConfig(r.cfg); err != nil {
 			return err
 		}
 	}
 
-	r.policyEnforcer.modeWarning.Store(new(r.cfg.NetworkPolicy.Warning()))
-	cfg := policies.Config{API: writers, Mode: r.cfg.NetworkPolicy, LastWriteVersion: api.LastWriteRevision}
+	r.policyEnforcer.modeWarning.Store(new(r.cfg.NetworkPolicyMode.Warning()))
+	cfg := policies.Config{API: writers, Mode: r.cfg.NetworkPolicyMode, LastWriteVersion: api.LastWriteRevision}
 	if cfg.Sandboxes, err = r.containerd.ListSandboxes(r.Context()); err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (e *lazyEnforcer) awaitInitialSync(ctx context.Context, reporter *progress.
 	if err := e.Sync(ctx); err != nil {
 		reporter.Printf("  problem: the NetworkPolicies are not in force: %v", err)
 	}
-	if text := e.Warning(); text != "" {
+	if text := e.ModeWarning(); text != "" {
 		reporter.Printf("  warning: %s", text)
 	}
 }

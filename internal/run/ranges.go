@@ -96,9 +96,9 @@ func (r *runner) dropUnallocatedClusterIPs(ranges []netip.Prefix) []netip.Prefix
 	for _, n := range r.fleet.Nodes {
 		if err := n.Services.SetServiceCIDRs(ranges); err != nil {
 			findings = append(findings, status.Observation{
-				Part:   "host",
-				Broken: true,
-				Text:   fmt.Sprintf("cannot guard the Service ranges on node %s: %v", n.Name, err),
+				Subsystem: "host",
+				Broken:    true,
+				Text:      fmt.Sprintf("cannot guard the Service ranges on node %s: %v", n.Name, err),
 			})
 		}
 	}
@@ -121,8 +121,8 @@ func (r *runner) watchClusterIPs(ctx context.Context) error {
 		var removed []netip.Addr
 		added := map[netip.Addr]string{}
 		for _, c := range model.Diff(prev, next).Services {
-			before := prev.Service(c.Name).ClusterAddrs()
-			after := next.Service(c.Name).ClusterAddrs()
+			before := prev.Service(c.Name).ClusterIPsOrNil()
+			after := next.Service(c.Name).ClusterIPsOrNil()
 			if !slices.Equal(before, after) {
 				removed = append(removed, before...)
 				for _, a := range after {

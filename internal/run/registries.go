@@ -21,10 +21,10 @@ func (r *runner) watchRegistrySettings() {
 		var findings []status.Observation
 		problems, err := r.containerd.Registries.Sync()
 		if err != nil {
-			findings = append(findings, status.Observation{Part: "registries", Text: err.Error(), Broken: true})
+			findings = append(findings, status.Observation{Subsystem: "registries", Text: err.Error(), Broken: true})
 		}
 		for _, p := range problems {
-			findings = append(findings, status.Observation{Part: "registries", Text: p.String(), Broken: p.Broken})
+			findings = append(findings, status.Observation{Subsystem: "registries", Text: p.String(), Broken: p.BreaksPulls})
 		}
 
 		for _, f := range findings {

@@ -192,7 +192,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 		defer close(running.done)
 		running.err = r.Wait(inst.HandoverSocket(), func() {
 			for _, n := range r.fleet.Nodes {
-				n.Services.WaitForRelease()
+				n.Services.WaitForSocketsClosed()
 			}
 		})
 	}()

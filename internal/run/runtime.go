@@ -43,7 +43,7 @@ func (r *runner) startRuntime() (err error) {
 		return fmt.Errorf("listen for the image mirror: %w", err)
 	}
 
-	key, err := r.inst.MirrorKey()
+	key, err := r.inst.ImageMirrorKey()
 	if err != nil {
 		return err
 	}

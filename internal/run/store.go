@@ -13,7 +13,7 @@ func reportStoreQuota(ctx context.Context, board *status.Board, checkQuota func(
 	for {
 		var findings []status.Observation
 		if err := checkQuota(); err != nil {
-			findings = append(findings, status.Observation{Part: "store", Text: err.Error(), Broken: true})
+			findings = append(findings, status.Observation{Subsystem: "store", Text: err.Error(), Broken: true})
 		}
 		board.SetFindings("store", findings...)
 

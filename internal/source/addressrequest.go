@@ -38,12 +38,12 @@ func parseAddressRequest(
 	request := model.AddressRequest{
 		Pool:               metalLBAnnotation(svc, "address-pool"),
 		SharingKey:         metalLBAnnotation(svc, "allow-shared-ip"),
-		PreferLast:         annotations.Enabled(model.LastAddressAnnotation),
+		PreferLastAddress:  annotations.Enabled(model.LastAddressAnnotation),
 		Class:              ptr.Deref(svc.Spec.LoadBalancerClass, ""),
 		Labels:             svc.Labels,
 		IgnoredAnnotations: findIgnoredAnnotations(svc),
 		StatusAuthor:       detectStatusAuthor(svc),
-		LastResort:         annotations.Enabled(model.LastResortAnnotation),
+		AllowExcludedNodes: annotations.Enabled(model.LastResortAnnotation),
 	}
 
 	request.Addrs, request.Problem = parseRequestedAddrs(svc.Spec.LoadBalancerIP,

@@ -54,12 +54,12 @@ func TestAnnotationsThatKeepRequestsOut(t *testing.T) {
 	} {
 		i := annotated(c.key, c.value)
 		if got := strings.Join(i.Protection().Annotations, " "); got != c.key ||
-			i.Protection().CoversHosts != (c.key == "nginx.org/server-snippets") {
+			i.Protection().CoversWholeHosts != (c.key == "nginx.org/server-snippets") {
 			t.Errorf("%s: %q asks for protection %+v", c.key, c.value, i.Protection())
 		}
 	}
 	for _, key := range []string{nginx + "auth-tls-secret", nginx + "auth-tls-verify-client", nginx + "server-snippet"} {
-		if p := annotated(key, "on").Protection(); !p.IsRequested() || !p.CoversHosts {
+		if p := annotated(key, "on").Protection(); !p.IsRequested() || !p.CoversWholeHosts {
 			t.Errorf("%s: %+v, want protection of the whole host", key, p)
 		}
 	}
@@ -70,7 +70,7 @@ func TestAnAliasThatIsAHostAlreadyAddsNothing(t *testing.T) {
 		ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{nginx + "server-alias": "a.example.com, b.example.com"}},
 		Spec:       networkingv1.IngressSpec{Rules: []networkingv1.IngressRule{{Host: "a.example.com"}}},
 	})
-	if len(i.Rules) != 2 || i.Rules[1].Host != "b.example.com" || !i.Rules[1].Alias {
+	if len(i.Rules) != 2 || i.Rules[1].Host != "b.example.com" || !i.Rules[1].IsAlias {
 		t.Errorf("rules %+v, want those of a.example.com and its alias b.example.com", i.Rules)
 	}
 }
@@ -118,7 +118,7 @@ func TestServerSnippetsMayKeepRequestsOut(t *testing.T) {
 		"location /x { expires 1y; } deny all;":                                         false, "location /x { if ($a) { return 403; } }": false,
 	} {
 		for _, key := range []string{"custom.example.com/server-snippet", "nginx.org/server-snippets"} {
-			if p := annotated(key, snippet).Protection(); p.IsRequested() == harmless || p.CoversHosts == harmless {
+			if p := annotated(key, snippet).Protection(); p.IsRequested() == harmless || p.CoversWholeHosts == harmless {
 				t.Errorf("%s %q: %+v", key, snippet, p)
 			}
 		}

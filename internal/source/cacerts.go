@@ -28,9 +28,9 @@ func (s *SecretObject) parseCABundle() (*model.CABundle, error) {
 		return nil, fmt.Errorf("its ca.crt is invalid: %w", err)
 	}
 
-	bundle := &model.CABundle{All: x509.NewCertPool()}
+	bundle := &model.CABundle{AllCAs: x509.NewCertPool()}
 	for _, ca := range cas {
-		bundle.All.AddCert(ca)
+		bundle.AllCAs.AddCert(ca)
 
 		isRoot := bytes.Equal(ca.RawIssuer, ca.RawSubject)
 		if !isRoot {
@@ -146,7 +146,7 @@ func (j *joiner) resolveClientCAs(ing *model.Ingress) {
 	clientAuth.CAs, _, err = j.lookupCABundle(ing, clientAuth.Secret)
 	if err != nil {
 		failClosedForSecret(ing, "auth-tls-secret", clientAuth.Secret, err)
-		ing.EditProtection().CoversHosts = true
+		ing.EditProtection().CoversWholeHosts = true
 		ing.EditPolicy().TLS.ClientAuth = nil
 	}
 }
@@ -180,5 +180,5 @@ func (j *joiner) resolveBackendTLSSecret(ing *model.Ingress) {
 	}
 
 	// The Secret did not make this Ingress fail closed, so other Ingresses of its hosts must not fail closed either.
-	ing.Server.VerifiesBackends = false
+	ing.ServerSettings.VerifiesBackends = false
 }

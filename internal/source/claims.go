@@ -181,12 +181,12 @@ func (t *claimTable) listConflicts() []model.Conflict {
 		winner := t.holders[c]
 		for _, loser := range losers {
 			conflicts = append(conflicts, model.Conflict{
-				Addr:      c.addr,
-				Protocol:  c.protocol,
-				Winner:    winner.name,
-				Loser:     loser.name,
-				ClusterIP: c.isClusterIP(winner),
-				Allocated: c.allocationRank(winner) > c.allocationRank(loser),
+				Addr:                    c.addr,
+				Protocol:                c.protocol,
+				Winner:                  winner.name,
+				Loser:                   loser.name,
+				IsWinnersClusterIP:      c.isClusterIP(winner),
+				IsWinnersLoadBalancerIP: c.allocationRank(winner) > c.allocationRank(loser),
 			})
 		}
 	}
@@ -199,7 +199,12 @@ func (t *claimTable) listConflicts() []model.Conflict {
 
 		losers := append([]*serviceRecord{t.holders[c]}, t.contenders[c]...)
 		for _, loser := range losers {
-			conflicts = append(conflicts, model.Conflict{Addr: c.addr, Protocol: c.protocol, System: owner, Loser: loser.name})
+			conflicts = append(conflicts, model.Conflict{
+				Addr:            c.addr,
+				Protocol:        c.protocol,
+				SystemComponent: owner,
+				Loser:           loser.name,
+			})
 		}
 	}
 	return conflicts

@@ -65,8 +65,8 @@ func panicError(action string, p *guard.PanicError) error {
 	return fmt.Errorf("minato failed to %s, which is a bug (%w)", action, p)
 }
 
-// Deleted returns a Conversion that makes Store delete the named object.
-func Deleted[T any](name model.ObjectName) Conversion[T] { return Conversion[T]{name: name} }
+// DeletionOf returns a Conversion that makes Store delete the named object.
+func DeletionOf[T any](name model.ObjectName) Conversion[T] { return Conversion[T]{name: name} }
 
 // eventObjectRef returns the reference by which Events identify an API object.
 func eventObjectRef(obj metav1.Object) model.ConfigObject {

@@ -59,7 +59,7 @@ func ConfigMapFiles(configMap *corev1.ConfigMap) map[string]string {
 // mergeDNSConfig combines the two CoreDNS ConfigMaps, either of which may be nil. It returns nil if they contain no
 // files.
 func mergeDNSConfig(main, custom *DNSConfigMap) *model.DNSConfig {
-	config := &model.DNSConfig{Custom: map[string]string{}, ConfigMaps: map[string]string{}}
+	config := &model.DNSConfig{CustomFiles: map[string]string{}, ConfigMaps: map[string]string{}}
 	if main != nil {
 		config.Corefile = main.data["Corefile"]
 	}
@@ -69,15 +69,15 @@ func mergeDNSConfig(main, custom *DNSConfigMap) *model.DNSConfig {
 			continue
 		}
 		for file, text := range configMap.data { // includes extra files, such as NodeHosts in k3s
-			config.Custom[file] = text
+			config.CustomFiles[file] = text
 			config.ConfigMaps[file] = configMap.name.Name
 		}
 	}
 	// The Corefile has its own field, and is read only from the main ConfigMap.
-	delete(config.Custom, "Corefile")
+	delete(config.CustomFiles, "Corefile")
 	delete(config.ConfigMaps, "Corefile")
 
-	if config.Corefile == "" && len(config.Custom) == 0 {
+	if config.Corefile == "" && len(config.CustomFiles) == 0 {
 		return nil
 	}
 

@@ -51,12 +51,13 @@ func TestTheConfigurationOfDNSComesFromTwoConfigMaps(t *testing.T) {
 		t.Error("that there is no configuration is not known")
 	}
 	set(configMap("kube-system", "coredns-custom", "a.server", "stub"))
-	if c := b.Current().DNS; c == nil || c.Custom["a.server"] != "stub" || c.ConfigMaps["Corefile"] != "coredns-custom" {
+	if c := b.Current().DNS; c == nil || c.CustomFiles["a.server"] != "stub" ||
+		c.ConfigMaps["Corefile"] != "coredns-custom" {
 		t.Errorf("coredns-custom alone gives %+v", c)
 	}
 	set(configMap("kube-system", "coredns", "Corefile", "main"))
 	first := b.Current()
-	if c := first.DNS; c == nil || c.Corefile != "main" || c.Custom["a.server"] != "stub" ||
+	if c := first.DNS; c == nil || c.Corefile != "main" || c.CustomFiles["a.server"] != "stub" ||
 		c.ConfigMaps["a.server"] != "coredns-custom" {
 		t.Errorf("got %+v", c)
 	}
@@ -68,7 +69,7 @@ func TestTheConfigurationOfDNSComesFromTwoConfigMaps(t *testing.T) {
 	b.Update(func(b *Batch) {
 		b.CustomDNSConfigs.Delete(model.ObjectName{Namespace: "kube-system", Name: "coredns-custom"})
 	})
-	if c := b.Current().DNS; c == nil || c.Corefile != "main" || len(c.Custom) != 0 {
+	if c := b.Current().DNS; c == nil || c.Corefile != "main" || len(c.CustomFiles) != 0 {
 		t.Errorf("without coredns-custom: %+v", c)
 	}
 	b.Update(func(b *Batch) { b.DNSConfigs.Replace(nil) })
@@ -82,8 +83,8 @@ func TestAFileThatIsNotUTF8CountsLikeAnyOther(t *testing.T) {
 	o := configMap(DNSConfigNamespace, DNSConfigName, "NodeHosts", "192.0.2.1 n1")
 	o.BinaryData = map[string][]byte{"Corefile": []byte(latin1), "more.override": []byte(shiftJIS)}
 	main, _ := ConvertDNSConfigMap(o)
-	if c := mergeDNSConfig(main, nil); c.Corefile != latin1 || c.Custom["more.override"] != shiftJIS ||
-		len(c.Custom) != 2 {
+	if c := mergeDNSConfig(main, nil); c.Corefile != latin1 || c.CustomFiles["more.override"] != shiftJIS ||
+		len(c.CustomFiles) != 2 {
 		t.Errorf("got %+v", c)
 	}
 }

@@ -68,7 +68,7 @@ func kindSpecificFallback(obj metav1.Object, last any, hasLast bool) (fallback a
 		if ing := obj.(*networkingv1.Ingress); ingress.MayRestrictAccess(ing) {
 			return failClosedIngress(ing)
 		}
-	case *PasswordObject: // the old version could admit a user who has been removed
+	case *PasswordSecret: // the old version could admit a user who has been removed
 		return MissingPasswordSecret(name, errQuarantined), fallbackCloseAuth
 	case *NginxConfigMap: // the old version could lack a new access restriction
 		global := nginx.ParseConfigMap(name, nil)
@@ -87,7 +87,7 @@ func kindSpecificFallback(obj metav1.Object, last any, hasLast bool) (fallback a
 		if !hasLast {
 			return MissingSecret(name, errQuarantined), description
 		}
-	case *HeadersObject:
+	case *IngressConfigMap:
 		if !hasLast {
 			return MissingHeadersConfigMap(name, errQuarantined), description
 		}
@@ -133,7 +133,7 @@ func placeholderService(svc *model.Service) *model.Service {
 // placeholderNode returns a Node that keeps only the name and readiness of node, because cluster startup waits for
 // nodes to be ready.
 func placeholderNode(node *model.Node) *model.Node {
-	return &model.Node{Name: node.Name, Ready: node.Ready, NoLoadBalancers: true}
+	return &model.Node{Name: node.Name, Ready: node.Ready, ExcludedFromLoadBalancers: true}
 }
 
 // mayRestrictClients reports whether the newest version of a Service may block clients that the last good one admits.

@@ -14,14 +14,16 @@ import (
 	reader "minato/internal/source/nginx"
 )
 
-var parameterNames = strings.Fields(reader.TrustedProxyKeys + " " + reader.ConnectionKeys + " client-body-timeout " +
+var parameterNames = strings.Fields(reader.TrustedProxyKeys + " " + reader.ClientConnectionParameters +
+	" client-body-timeout " +
 	"proxy-read-timeout ssl-ciphers ssl-protocols hsts hsts-max-age use-gzip gzip-level gzip-types enable-brotli " +
 	"brotli-level brotli-min-length useGzip ssl_protocols keep-alve")
 
 // FuzzParameters: each key is in force or reported, and a tenant gains neither trust nor higher limits.
 func FuzzParameters(f *testing.F) {
 	fuzz(f, func(t *testing.T, c *choices) {
-		m := reader.ParameterMap{Name: web("p"), Data: someSettings(c, parameterNames), TenantOwned: pick(c, false, true)}
+		m := reader.ParametersConfigMap{Name: web("p"), Data: someSettings(c, parameterNames),
+			TenantOwned: pick(c, false, true)}
 		if m.TenantOwned {
 			m.Ignored = []reader.IgnoredKeys{reader.IgnoreTrustedProxyKeys}
 		}

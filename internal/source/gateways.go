@@ -74,8 +74,8 @@ func (g GatewayObjects) markAllChanged() {
 	}
 }
 
-// CAObject is a ConfigMap that a Gateway API object refers to, for CA certificates or for parameters.
-type CAObject struct {
+// GatewayConfigMap is a ConfigMap that a Gateway API object refers to, for CA certificates or for parameters.
+type GatewayConfigMap struct {
 	Name        model.ObjectName
 	certsDER    [][]byte
 	certProblem string // why there are no certificates
@@ -86,14 +86,18 @@ type CAObject struct {
 
 // MissingCAConfigMap returns a placeholder for an unavailable ConfigMap. readErr says why minato cannot read the
 // ConfigMap, and is nil if the ConfigMap does not exist.
-func MissingCAConfigMap(name model.ObjectName, readErr error) *CAObject {
+func MissingCAConfigMap(name model.ObjectName, readErr error) *GatewayConfigMap {
 	reason := missingReason(readErr, reasonNoConfigMap)
-	return &CAObject{Name: name, certProblem: reason, dataProblem: reason}
+	return &GatewayConfigMap{Name: name, certProblem: reason, dataProblem: reason}
 }
 
 // ConvertCAConfigMap converts a ConfigMap with CA certificates in its key ca.crt. It skips invalid certificates.
-func ConvertCAConfigMap(configMap *corev1.ConfigMap) *CAObject {
-	out := &CAObject{Name: model.NameOf(configMap), data: configMap.Data, dataProblem: binaryDataProblem(configMap)}
+func ConvertCAConfigMap(configMap *corev1.ConfigMap) *GatewayConfigMap {
+	out := &GatewayConfigMap{
+		Name:        model.NameOf(configMap),
+		data:        configMap.Data,
+		dataProblem: binaryDataProblem(configMap),
+	}
 
 	caPEM := append([]byte(configMap.Data["ca.crt"]), configMap.BinaryData["ca.crt"]...)
 	caPEM = stripBOMs(caPEM)
@@ -175,8 +179,8 @@ func (j *joiner) commitGateways(out *model.GatewayAPI) {
 // gatewayLookups returns the functions with which package gateway looks up objects outside the Gateway API.
 func (j *joiner) gatewayLookups() gateway.Cluster {
 	return gateway.Cluster{
-		Class:       j.Restrictions.GatewayClass,
-		TakeOverAll: j.Restrictions.TakeOverAll,
+		Class:              j.Restrictions.GatewayClass,
+		AnalyzeAllGateways: j.Restrictions.TakeOverAll,
 		Service: func(name model.ServiceName) *model.Service {
 			if svc := j.Services.byName[name]; svc != nil {
 				return &svc.Service
@@ -194,7 +198,7 @@ func (j *joiner) gatewayLookups() gateway.Cluster {
 			configMap := cmp.Or(j.GatewayConfigMaps.byName[name], MissingCAConfigMap(name, nil))
 			return configMap.certsDER, configMap.certProblem
 		},
-		Parameters: func(name model.ObjectName) (nginx.ParameterMap, bool) {
+		Parameters: func(name model.ObjectName) (nginx.ParametersConfigMap, bool) {
 			configMap := cmp.Or(j.GatewayConfigMaps.byName[name], MissingCAConfigMap(name, nil))
 			return j.Restrictions.parameterMap(name, configMap.data, configMap.dataProblem), j.GatewayConfigMaps.isLoaded(name)
 		},

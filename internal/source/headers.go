@@ -13,8 +13,8 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// HeadersObject is a ConfigMap that an Ingress or an ingress class refers to. Most of these contain HTTP headers.
-type HeadersObject struct {
+// IngressConfigMap is a ConfigMap that an Ingress or an ingress class refers to. Most of these contain HTTP headers.
+type IngressConfigMap struct {
 	Name           model.ObjectName
 	headers        []model.Header
 	headersProblem string // why some or all headers are missing
@@ -27,8 +27,8 @@ type HeadersObject struct {
 
 // MissingHeadersConfigMap returns a placeholder for an unavailable ConfigMap. readErr says why minato cannot read the
 // ConfigMap, and is nil if the ConfigMap does not exist.
-func MissingHeadersConfigMap(name model.ObjectName, readErr error) *HeadersObject {
-	return &HeadersObject{
+func MissingHeadersConfigMap(name model.ObjectName, readErr error) *IngressConfigMap {
+	return &IngressConfigMap{
 		Name:           name,
 		headersProblem: missingReason(readErr, reasonNoConfigMap),
 		isMissing:      true,
@@ -37,8 +37,8 @@ func MissingHeadersConfigMap(name model.ObjectName, readErr error) *HeadersObjec
 }
 
 // ConvertHeadersConfigMap converts a ConfigMap that maps header names to values.
-func ConvertHeadersConfigMap(configMap *corev1.ConfigMap) *HeadersObject {
-	out := &HeadersObject{
+func ConvertHeadersConfigMap(configMap *corev1.ConfigMap) *IngressConfigMap {
+	out := &IngressConfigMap{
 		Name:              model.NameOf(configMap),
 		data:              configMap.Data,
 		binaryDataProblem: binaryDataProblem(configMap),
@@ -111,7 +111,7 @@ func (j *joiner) addResponseHeaders(ing *model.Ingress) {
 // allowsAllHeaders reports whether the ingress-nginx setting global-allowed-response-headers lists all of headers.
 func allowsAllHeaders(config *model.ProxyConfig, headers map[string]string) bool {
 	for name := range headers {
-		if !slices.Contains(config.Headers.Allowed, name) {
+		if !slices.Contains(config.Headers.AllowedCustomHeaders, name) {
 			return false
 		}
 	}

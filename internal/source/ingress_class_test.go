@@ -204,7 +204,7 @@ func TestAClassFollowsOnlyTheConfigMapsThatItNames(t *testing.T) {
 
 func TestACanaryWeightAboveTheTotalIsAllRequests(t *testing.T) {
 	n := annotations.ParseAnnotations(nil, "shop", keys{nginx + "canary": "true", nginx + "canary-weight": "150"})
-	if n.Canary.Weight != n.Canary.Total || len(n.Findings) > 0 {
+	if n.Canary.Weight != n.Canary.WeightTotal || len(n.Findings) > 0 {
 		t.Errorf("%v, with the problems %v", n.Canary, n.Findings)
 	}
 }

@@ -256,7 +256,7 @@ func TestALineBreakExemptsNoPathFromAuthentication(t *testing.T) {
 func TestEveryNameOfASecretAsksForClientCertificates(t *testing.T) {
 	for _, name := range []string{"shop/ca", "none", "off"} {
 		b := takeover{annotations: keys{"auth-tls-secret": name}}.start()
-		if !b.Current().Ingress(site).Server.ClientCertificates {
+		if !b.Current().Ingress(site).ServerSettings.RequiresClientCertificate {
 			t.Errorf("%s does not", name)
 		}
 	}

@@ -28,7 +28,7 @@ func TestTheKeysThatLimitAnnotationsCount(t *testing.T) {
 			false, false},
 	} {
 		i := c.build(t).Current().Ingress(site)
-		closed := i.Protection().IsRequested() || len(i.Server.Snippet.FailClosedReasons()) > 0
+		closed := i.Protection().IsRequested() || len(i.ServerSettings.Snippet.FailClosedReasons()) > 0
 		if closed != c.closed || len(i.Findings) > 0 != c.reported {
 			t.Errorf("%+v: closed: %t, warnings: %q", c, closed, i.Findings)
 		}
@@ -41,11 +41,11 @@ func TestAnErrorPageWithAQueryNeedsTheFlagThatIngressNginxNeeds(t *testing.T) {
 		return annotations.ParseAnnotations(annotations.ParseInstallation(annotations.Installation{Flags: flags}), "shop",
 			keys{nginx + "auth-tls-secret": "shop/ca", nginx + "auth-tls-error-page": page})
 	}
-	if s := read(); len(s.FailClosed) != 1 {
-		t.Errorf("without the flag, it is closed for %q", s.FailClosed)
+	if s := read(); len(s.FailClosedReasons) != 1 {
+		t.Errorf("without the flag, it is closed for %q", s.FailClosedReasons)
 	}
-	if s := read("--enable-annotation-validation=false"); len(s.FailClosed) > 0 ||
+	if s := read("--enable-annotation-validation=false"); len(s.FailClosedReasons) > 0 ||
 		s.Policy.TLS.ClientAuth.ErrorPage != page {
-		t.Errorf("with the flag: %q, %+v", s.FailClosed, s.Policy.TLS.ClientAuth)
+		t.Errorf("with the flag: %q, %+v", s.FailClosedReasons, s.Policy.TLS.ClientAuth)
 	}
 }

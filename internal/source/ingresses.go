@@ -234,7 +234,7 @@ func (j *joiner) resolveCertificates(ing *model.Ingress) {
 		secret := j.lookupSecret(name)
 		entry.Certificate = secret.Certificate
 		// Only Secrets of type kubernetes.io/tls are watched by default. Any other Secret must be fetched by name.
-		entry.LookupByName = j.Secrets.byName[name] == nil
+		entry.NeedsSecretLookup = j.Secrets.byName[name] == nil
 
 		switch {
 		case secret.Certificate != nil:
@@ -282,7 +282,7 @@ func CertificateSecretRefs(ing *model.Ingress) []model.ObjectName {
 		names = slices.Clone(tlsPolicy.SecretsByName)
 	}
 	for _, entry := range ing.TLS {
-		if entry.LookupByName {
+		if entry.NeedsSecretLookup {
 			names = append(names, model.ObjectName{Namespace: ing.Name.Namespace, Name: entry.Secret})
 		}
 	}

@@ -86,7 +86,7 @@ func (c converter[T]) Store(b *Batch, obj Converted) {
 }
 
 func (c converter[T]) Delete(b *Batch, name model.ObjectName) {
-	Store(b, c.objectsIn(b), Deleted[T](name))
+	Store(b, c.objectsIn(b), DeletionOf[T](name))
 }
 
 func (c converter[T]) SetForbidden(b *Batch, forbidden bool) {

@@ -16,15 +16,21 @@ import (
 
 // Components selects the optional Inputs. Services and EndpointSlices are always read.
 type Components struct {
-	Nodes         bool
-	DNS           bool
-	LoadBalancing bool
-	Ingresses     bool
-	Gateways      bool // requires Ingresses
+	ReadNodes         bool
+	ReadDNS           bool
+	ReadLoadBalancing bool
+	ReadIngresses     bool
+	ReadGateways      bool // requires Ingresses
 }
 
 // AllComponents selects all Inputs.
-var AllComponents = Components{Nodes: true, DNS: true, LoadBalancing: true, Ingresses: true, Gateways: true}
+var AllComponents = Components{
+	ReadNodes:         true,
+	ReadDNS:           true,
+	ReadLoadBalancing: true,
+	ReadIngresses:     true,
+	ReadGateways:      true,
+}
 
 // Inputs lists everything that the given components need in a snapshot. The watch, Load and the file readers all use
 // this list, so a new kind only has to be added here. Each result must be used with a single Builder.
@@ -41,7 +47,7 @@ func Inputs(components Components, restrictions AdminRestrictions, lbDefaults Lo
 	}
 
 	nodes := NodeInput("")
-	nodes.Omitted = !components.Nodes
+	nodes.Omitted = !components.ReadNodes
 
 	// DNS needs the names of namespaces. Address pools and Gateway listeners select namespaces by label.
 	namespaces := Input{
@@ -49,22 +55,22 @@ func Inputs(components Components, restrictions AdminRestrictions, lbDefaults Lo
 		Converter: newConverter(ConvertNamespace, func(b *Batch) *Objects[Namespace] { return &b.Namespaces }),
 	}
 	// Without DNS and load balancing, only Gateways use namespaces, so do not wait for them if RBAC forbids the list.
-	if !components.DNS && !components.LoadBalancing {
-		namespaces.Omitted = !components.Gateways
+	if !components.ReadDNS && !components.ReadLoadBalancing {
+		namespaces.Omitted = !components.ReadGateways
 		namespaces.OnForbidden = ForbiddenIgnore
 	}
 
 	inputs := []Input{services, endpointSlices, nodes, namespaces}
-	if components.DNS {
+	if components.ReadDNS {
 		inputs = append(inputs, dnsInputs()...)
 	}
-	if components.LoadBalancing {
+	if components.ReadLoadBalancing {
 		inputs = append(inputs, loadBalancingInputs(lbDefaults.Namespace())...)
 	}
-	if components.Ingresses {
+	if components.ReadIngresses {
 		inputs = append(inputs, ingressInputs(restrictions)...)
 	}
-	if components.Gateways {
+	if components.ReadGateways {
 		inputs = append(inputs, gatewayInputs()...)
 	}
 	return inputs
@@ -248,7 +254,7 @@ func ingressInputs(restrictions AdminRestrictions) []Input {
 			Kind:        SecretKind,
 			DiffRefs:    diffIngressRefs(PasswordSecretRefs, nil),
 			OnForbidden: ForbiddenFailClosed,
-			Converter: newConverter(ConvertPasswordSecret, func(b *Batch) *Objects[*PasswordObject] {
+			Converter: newConverter(ConvertPasswordSecret, func(b *Batch) *Objects[*PasswordSecret] {
 				return &b.PasswordSecrets
 			}).
 				withPlaceholder(MissingPasswordSecret),
@@ -257,7 +263,7 @@ func ingressInputs(restrictions AdminRestrictions) []Input {
 			Kind:        ConfigMapKind,
 			DiffRefs:    diffIngressRefs(HeaderConfigMapRefs, ClassConfigMapRefs),
 			OnForbidden: ForbiddenFailClosed,
-			Converter: newConverter(ConvertHeadersConfigMap, func(b *Batch) *Objects[*HeadersObject] {
+			Converter: newConverter(ConvertHeadersConfigMap, func(b *Batch) *Objects[*IngressConfigMap] {
 				return &b.IngressConfigMaps
 			}).
 				withPlaceholder(MissingHeadersConfigMap),
@@ -292,7 +298,9 @@ func gatewayInputs() []Input {
 		Kind:        ConfigMapKind,
 		DiffRefs:    diffGatewayRefs,
 		OnForbidden: ForbiddenFailClosed,
-		Converter: newConverter(ConvertCAConfigMap, func(b *Batch) *Objects[*CAObject] { return &b.GatewayConfigMaps }).
+		Converter: newConverter(ConvertCAConfigMap, func(b *Batch) *Objects[*GatewayConfigMap] {
+			return &b.GatewayConfigMaps
+		}).
 			withPlaceholder(MissingCAConfigMap),
 	}}
 

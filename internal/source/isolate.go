@@ -10,10 +10,10 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// Isolate finds the objects for which plan panics, quarantines them, and publishes a snapshot with their fallbacks.
-// Components call it only after a panic, so normal planning has no extra cost. lastGood is the last snapshot that the
-// caller planned successfully, or nil.
-func (b *Builder) Isolate(lastGood *model.Snapshot, plan model.Planner) {
+// QuarantinePanickingObjects finds the objects for which plan panics, quarantines them, and publishes a snapshot with
+// their fallbacks. Components call it only after a panic, so normal planning has no extra cost. lastGood is the last
+// snapshot that the caller planned successfully, or nil.
+func (b *Builder) QuarantinePanickingObjects(lastGood *model.Snapshot, plan model.Planner) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
@@ -28,9 +28,10 @@ func (b *Builder) Isolate(lastGood *model.Snapshot, plan model.Planner) {
 	b.publish(safe)
 }
 
-// Isolate is like Builder.Isolate, but the snapshots that plan receives include the peers of this view.
-func (v *NodeView) Isolate(lastGood *model.Snapshot, plan model.Planner) {
-	v.builder.Isolate(lastGood, withPeers(plan, v.nodeName, v.Current().Peers, model.EmptySnapshot()))
+// QuarantinePanickingObjects is like Builder.QuarantinePanickingObjects, but the snapshots that plan receives include
+// the peers of this view.
+func (v *NodeView) QuarantinePanickingObjects(lastGood *model.Snapshot, plan model.Planner) {
+	v.builder.QuarantinePanickingObjects(lastGood, withPeers(plan, v.nodeName, v.Current().Peers, model.EmptySnapshot()))
 }
 
 // withPeers returns a Planner that adds the peers of node, and the nodes that it considers dead, to each snapshot
@@ -210,7 +211,7 @@ func dnsFilesFrom(c *model.DNSConfig, configMap model.ObjectName) map[string]str
 	}
 
 	files := map[string]string{}
-	for file, text := range c.Custom {
+	for file, text := range c.CustomFiles {
 		if c.ConfigMaps[file] == configMap.Name {
 			files[file] = text
 		}

@@ -138,7 +138,7 @@ func (j *joiner) commitNodes(e *model.Editor) (addrsChanged bool) {
 // BGP peers select on, so that a change to any other label does not create a new revision.
 func (j *joiner) nodeForSnapshot(node *model.Node) *model.Node {
 	out := *node
-	out.NodePorts = j.Restrictions.NodePortRanges
+	out.NodePortCIDRs = j.Restrictions.NodePortRanges
 	out.Labels = map[string]string{}
 	for key, value := range node.Labels {
 		if j.selectedNodeLabels[key] {

@@ -25,7 +25,7 @@ const (
 	maxHosts           = 10_000    // per Ingress
 	maxServerAliases   = 1_000     // per Ingress
 	maxRoutes          = 50_000    // per Ingress
-	maxRegexSize       = regexsize.Max
+	maxRegexSize       = regexsize.MaxPerObject
 	maxPrivateKeyBytes = 10_000 // bytes; enough for a 16,384-bit RSA key
 )
 

@@ -17,11 +17,11 @@ import (
 
 // LoadBalancerDefaults holds the load balancing settings that do not come from the API.
 type LoadBalancerDefaults struct {
-	Pools         []model.Pool          // used while there is no ConfigMap; may be empty
-	NoPoolHint    string                // tells users how to create a pool, if a Service is pending for lack of one
-	NodeNetworks  []netip.Prefix        // the subnets of the nodes' interfaces
-	ReservedAddrs map[netip.Addr]string // addresses that other machines use, each with a description of the machine
-	Links         *model.NodeNetworks
+	Pools             []model.Pool          // used while there is no ConfigMap; may be empty
+	NoPoolHint        string                // tells users how to create a pool, if a Service is pending for lack of one
+	NodeNetworks      []netip.Prefix        // the subnets of the nodes' interfaces
+	ReservedAddrs     map[netip.Addr]string // addresses that other machines use, each with a description of the machine
+	AllocatorNetworks *model.NodeNetworks
 
 	// PoolNamespace and Class must be set before any object is stored.
 	PoolNamespace string // defaults to metallb.PoolConfigNamespace
@@ -70,7 +70,7 @@ func (d LoadBalancerDefaults) addAnnotationWarnings(svc *ServiceObject) *Service
 // MetalLBPod describes a pod of a MetalLB installation in the cluster.
 type MetalLBPod struct {
 	Pod         model.ObjectName
-	Idle        bool   // the pod is terminating, or none of its containers is running
+	IsStopped   bool   // the pod is terminating, or none of its containers is running
 	SpeakerNode string // the name of the pod's node, if the pod is a speaker
 }
 
@@ -92,13 +92,13 @@ func HasMetalLBLabel(labels map[string]string) bool {
 func ConvertMetalLBPod(pod *corev1.Pod) (out MetalLBPod, ok bool) {
 	running := func(c corev1.ContainerStatus) bool { return c.State.Running != nil }
 	out = MetalLBPod{
-		Pod:  model.NameOf(pod),
-		Idle: pod.DeletionTimestamp != nil || !slices.ContainsFunc(pod.Status.ContainerStatuses, running),
+		Pod:       model.NameOf(pod),
+		IsStopped: pod.DeletionTimestamp != nil || !slices.ContainsFunc(pod.Status.ContainerStatuses, running),
 	}
 	if pod.Labels["component"] == "speaker" || pod.Labels["app.kubernetes.io/component"] == "speaker" {
 		out.SpeakerNode = pod.Spec.NodeName
 	}
-	return out, HasMetalLBLabel(pod.Labels) && (!out.Idle || out.SpeakerNode != "")
+	return out, HasMetalLBLabel(pod.Labels) && (!out.IsStopped || out.SpeakerNode != "")
 }
 
 // commitLoadBalancing writes the load balancing configuration to e, but only after all of it and MetalLB's pods have
@@ -128,9 +128,9 @@ func (j *joiner) commitLoadBalancing(e *model.Editor, namespacesChanged, nodesCh
 	lb := &model.LoadBalancing{
 		Networks:          j.LoadBalancing.NodeNetworks,
 		TakenAddrs:        j.LoadBalancing.ReservedAddrs,
-		AllocatorNetworks: j.LoadBalancing.Links,
+		AllocatorNetworks: j.LoadBalancing.AllocatorNetworks,
 		Class:             j.LoadBalancing.Class,
-		Advice:            j.LoadBalancing.NoPoolHint,
+		NoPoolAdvice:      j.LoadBalancing.NoPoolHint,
 		OtherLoadBalancer: j.describeRunningMetalLB(),
 		APIAddrs:          j.APIAddrs,
 	}
@@ -176,7 +176,7 @@ func (j *joiner) metalLBPods(yield func(MetalLBPod) bool) {
 // otherwise.
 func (j *joiner) describeRunningMetalLB() string {
 	for pod := range j.metalLBPods {
-		if !pod.Idle {
+		if !pod.IsStopped {
 			return "MetalLB in namespace " + pod.Pod.Namespace
 		}
 	}

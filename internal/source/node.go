@@ -15,7 +15,7 @@ const scaleDownTaint = "ToBeDeletedByClusterAutoscaler"
 // ConvertNode converts a Node from the API. It has no side effects.
 func ConvertNode(node *corev1.Node) *model.Node {
 	out := &model.Node{Name: node.Name, Zone: node.Labels[corev1.LabelTopologyZone], Labels: node.Labels}
-	_, out.NoLoadBalancers = node.Labels[corev1.LabelNodeExcludeBalancers]
+	_, out.ExcludedFromLoadBalancers = node.Labels[corev1.LabelNodeExcludeBalancers]
 
 	isScaleDown := func(t corev1.Taint) bool { return t.Key == scaleDownTaint }
 	out.Terminating = node.DeletionTimestamp != nil || slices.ContainsFunc(node.Spec.Taints, isScaleDown)
@@ -38,7 +38,7 @@ func ConvertNode(node *corev1.Node) *model.Node {
 			out.Ready = condition.Status == corev1.ConditionTrue
 			out.ReadyUnknown = condition.Status == corev1.ConditionUnknown
 		case corev1.NodeNetworkUnavailable:
-			out.NoNetwork = condition.Status == corev1.ConditionTrue
+			out.NetworkUnavailable = condition.Status == corev1.ConditionTrue
 		}
 	}
 	return out

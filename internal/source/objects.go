@@ -22,8 +22,8 @@ type Batch struct {
 	IngressClasses    Objects[*IngressClassObject]
 	Secrets           Objects[*SecretObject]       // all Secrets of type kubernetes.io/tls
 	NamedSecrets      Objects[*SecretObject]       // certificate Secrets of any type, requested by name
-	PasswordSecrets   Objects[*PasswordObject]     // Secrets that Ingresses use for basic authentication
-	IngressConfigMaps Objects[*HeadersObject]      // ConfigMaps that Ingresses and their classes refer to
+	PasswordSecrets   Objects[*PasswordSecret]     // Secrets that Ingresses use for basic authentication
+	IngressConfigMaps Objects[*IngressConfigMap]   // ConfigMaps that Ingresses and their classes refer to
 	PoolConfigs       Objects[*metallb.PoolConfig] // MetalLB's ConfigMap; at most one
 	AddressPools      Objects[*metallb.PoolObject]
 	L2Advertisements  Objects[*metallb.AdvertisementObject]
@@ -41,7 +41,7 @@ type Batch struct {
 	AssumeBGPSecrets bool
 
 	GatewayAPI        GatewayObjects
-	GatewayConfigMaps Objects[*CAObject] // ConfigMaps that Gateway API objects refer to
+	GatewayConfigMaps Objects[*GatewayConfigMap] // ConfigMaps that Gateway API objects refer to
 
 	controllers controllerState // the ConfigMaps and settings of the ingress controllers that minato replaces
 
@@ -75,9 +75,9 @@ func newBatch() Batch {
 		IngressClasses: newObjects(func(c *IngressClassObject) model.ObjectName { return model.ObjectName{Name: c.Name} }),
 		Secrets:        newObjectsWithEqual(func(s *SecretObject) model.ObjectName { return s.Name }, (*SecretObject).equal),
 		NamedSecrets:   newObjectsWithEqual(func(s *SecretObject) model.ObjectName { return s.Name }, (*SecretObject).equal),
-		PasswordSecrets: newObjectsWithEqual(func(p *PasswordObject) model.ObjectName { return p.Name },
-			(*PasswordObject).equal),
-		IngressConfigMaps: newObjects(func(h *HeadersObject) model.ObjectName { return h.Name }),
+		PasswordSecrets: newObjectsWithEqual(func(p *PasswordSecret) model.ObjectName { return p.Name },
+			(*PasswordSecret).equal),
+		IngressConfigMaps: newObjects(func(h *IngressConfigMap) model.ObjectName { return h.Name }),
 		PoolConfigs:       newObjects(func(c *metallb.PoolConfig) model.ObjectName { return c.Name }),
 		AddressPools:      newObjects((*metallb.PoolObject).Name),
 		L2Advertisements:  newObjects((*metallb.AdvertisementObject).Name),
@@ -86,7 +86,7 @@ func newBatch() Batch {
 		DNSConfigs:        newObjects((*DNSConfigMap).objectName),
 		CustomDNSConfigs:  newObjects((*DNSConfigMap).objectName),
 		GatewayAPI:        newGatewayObjects(),
-		GatewayConfigMaps: newObjects(func(o *CAObject) model.ObjectName { return o.Name }),
+		GatewayConfigMaps: newObjects(func(o *GatewayConfigMap) model.ObjectName { return o.Name }),
 
 		BGPPeers:          newObjects((*metallb.BGPObject).Name),
 		BGPAdvertisements: newObjects((*metallb.BGPObject).Name),

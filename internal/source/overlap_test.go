@@ -73,7 +73,7 @@ func TestAnAddressWithoutNodePortsIsNotContested(t *testing.T) {
 	b := complete()
 	b.Update(func(batch *source.Batch) {
 		batch.Restrictions.ProxySettings = &model.KubeProxySettings{}
-		batch.Restrictions.ProxySettings.NodePorts.Ranges = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+		batch.Restrictions.ProxySettings.NodePortAddresses.Ranges = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 		batch.Nodes.Set(nodeAt("node1", "192.0.2.11"))
 		batch.Services.Set(contender("shop", 1, ""))
 		batch.Services.Set(contender("blog", 2, "192.0.2.11"))

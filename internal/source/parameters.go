@@ -48,8 +48,8 @@ func binaryDataProblem(configMap *corev1.ConfigMap) string {
 // marked as ignored. problem says why the ConfigMap is unusable, if it is.
 func (r AdminRestrictions) parameterMap(
 	name model.ObjectName, data map[string]string, problem string,
-) nginx.ParameterMap {
-	m := nginx.ParameterMap{Name: name, Data: data, Problem: problem}
+) nginx.ParametersConfigMap {
+	m := nginx.ParametersConfigMap{Name: name, Data: data, Problem: problem}
 	if r.TrustsProxies {
 		m.Ignored = []nginx.IgnoredKeys{nginx.IgnoreTrustedProxyKeys}
 	}
@@ -103,7 +103,7 @@ func (j *joiner) isConfigMapPending(ref model.ObjectRef) bool {
 func (j *joiner) buildClassParameters(class *IngressClassObject) *model.ProxyConfig {
 	ref := class.parameters
 	// configMaps has at most one entry. Without one, the default settings apply.
-	var configMaps []nginx.ParameterMap
+	var configMaps []nginx.ParametersConfigMap
 	if ref.Kind == ConfigMapKind.Name && ref.Namespace != "" {
 		configMap := cmp.Or(j.IngressConfigMaps.byName[ref.ObjectName], MissingHeadersConfigMap(ref.ObjectName, nil))
 		params := j.Restrictions.parameterMap(ref.ObjectName, configMap.data, configMap.binaryDataProblem)
@@ -140,7 +140,7 @@ func (r AdminRestrictions) ignoredClassKeys(class string) []nginx.IgnoredKeys {
 	switch {
 	case !r.isPrimaryClass(class):
 		ignored = append(ignored, nginx.IgnoredKeys{
-			Keys:   nginx.ConnectionKeys,
+			Keys:   nginx.ClientConnectionParameters,
 			Reason: "class " + DefaultIngressClass + " decides about the connections at the same address",
 		})
 	case slices.ContainsFunc(r.TakenOverClasses(), sharesAddress):

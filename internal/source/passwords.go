@@ -16,9 +16,9 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// PasswordObject is a Secret that holds the users for basic authentication. It is parsed in both supported formats,
+// PasswordSecret is a Secret that holds the users for basic authentication. It is parsed in both supported formats,
 // because the Ingress chooses the format.
-type PasswordObject struct {
+type PasswordSecret struct {
 	Name          model.ObjectName
 	htpasswdUsers userSet // from the htpasswd file in the key "auth"
 	usersFromKeys userSet // each key is a user name, and its value the password hash
@@ -34,14 +34,14 @@ type userSet struct {
 
 // MissingPasswordSecret returns a placeholder for an unavailable Secret. readErr says why minato cannot read the
 // Secret, and is nil if the Secret does not exist.
-func MissingPasswordSecret(name model.ObjectName, readErr error) *PasswordObject {
+func MissingPasswordSecret(name model.ObjectName, readErr error) *PasswordSecret {
 	noUsers := userSet{problem: missingReason(readErr, reasonNoSecret)}
-	return &PasswordObject{Name: name, htpasswdUsers: noUsers, usersFromKeys: noUsers}
+	return &PasswordSecret{Name: name, htpasswdUsers: noUsers, usersFromKeys: noUsers}
 }
 
 // ConvertPasswordSecret converts a Secret for basic authentication. It is pure, and the result exposes no passwords.
-func ConvertPasswordSecret(secret *corev1.Secret) *PasswordObject {
-	out := &PasswordObject{Name: model.NameOf(secret)}
+func ConvertPasswordSecret(secret *corev1.Secret) *PasswordSecret {
+	out := &PasswordSecret{Name: model.NameOf(secret)}
 
 	// Build an htpasswd file with one line for each key of the Secret. Also compute a checksum, with which changes can be
 	// detected without keeping the passwords.
@@ -63,7 +63,7 @@ func ConvertPasswordSecret(secret *corev1.Secret) *PasswordObject {
 
 	if file, ok := secret.Data["auth"]; ok {
 		out.htpasswdUsers = parseUsers(file, func(line nginx.InvalidLine) string {
-			return fmt.Sprintf("line %d", line.Number)
+			return fmt.Sprintf("line %d", line.LineNumber)
 		})
 	} else {
 		out.htpasswdUsers.problem = `it has no key "auth"`
@@ -126,7 +126,7 @@ func (c *loginCache) checkPassword(user, password string) bool {
 	return true
 }
 
-func (p *PasswordObject) equal(other *PasswordObject) bool {
+func (p *PasswordSecret) equal(other *PasswordSecret) bool {
 	return p.checksum == other.checksum && p.htpasswdUsers.problem == other.htpasswdUsers.problem
 }
 

@@ -79,8 +79,8 @@ func TestEverythingOfMetalLBsConfigurationIsUnderstood(t *testing.T) {
 	if lan := c.Pools[0]; lan.AutoAssign || !lan.AvoidBuggyIPs || !c.Pools[1].AutoAssign {
 		t.Errorf("flags: %+v", c.Pools)
 	}
-	if len(c.UnusedNotes)+len(c.BGPErrors) > 0 {
-		t.Errorf("unused: %q; faults: %q", c.UnusedNotes, c.BGPErrors)
+	if len(c.NoEffectNotes)+len(c.BGPErrors) > 0 {
+		t.Errorf("unused: %q; faults: %q", c.NoEffectNotes, c.BGPErrors)
 	}
 }
 
@@ -160,8 +160,8 @@ func TestOnlyTheFirstDocumentCounts(t *testing.T) {
 		{pool + "---\na: [\n", ignored},
 	} {
 		c := pools(t, tt.text)
-		if c.Err != nil || len(c.Pools) != 1 || strings.Join(c.UnusedNotes, "; ") != tt.unused {
-			t.Errorf("%q: %v, %d pools, unused %q", tt.text, c.Err, len(c.Pools), c.UnusedNotes)
+		if c.Err != nil || len(c.Pools) != 1 || strings.Join(c.NoEffectNotes, "; ") != tt.unused {
+			t.Errorf("%q: %v, %d pools, unused %q", tt.text, c.Err, len(c.Pools), c.NoEffectNotes)
 		}
 	}
 }

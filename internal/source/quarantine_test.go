@@ -130,7 +130,9 @@ func TestAServiceThatCannotBeReadKeepsItsLastVersionUntilItIsCorrectedOrDeleted(
 		t.Errorf("the corrected Service is not in force:\n%s", text(b.Current()))
 	}
 	readService(b, newService("web", "10.96.0.1", ""), bad)
-	b.Update(func(b *source.Batch) { source.Store(b, &b.Services, source.Deleted[*source.ServiceObject](web("web"))) })
+	b.Update(func(b *source.Batch) {
+		source.Store(b, &b.Services, source.DeletionOf[*source.ServiceObject](web("web")))
+	})
 	if wantAside(t, b.Current()); b.Current().Service(web("web")) != nil {
 		t.Error("the deleted Service is still there")
 	}
@@ -150,7 +152,7 @@ func TestAServiceThatIsSetAsideNeitherOpensNorLosesItsLoadBalancerAddress(t *tes
 		"plan": func(b *source.Builder) {
 			good := b.Current()
 			readService(b, balancer("10.0.0.0/8"), works(source.ConvertService))
-			b.Isolate(good, failing(func(s *model.Snapshot) bool {
+			b.QuarantinePanickingObjects(good, failing(func(s *model.Snapshot) bool {
 				return s.Service(web("web")) != nil && len(s.Service(web("web")).SourceRanges) > 0
 			}))
 		},
@@ -176,7 +178,7 @@ func TestAProtectedIngressThatIsSetAsideIsClosed(t *testing.T) {
 		return func(b *source.Builder, o *networkingv1.Ingress) {
 			good := b.Current()
 			readIngress(b, o, works(ingress.Convert))
-			b.Isolate(good, failing(func(s *model.Snapshot) bool {
+			b.QuarantinePanickingObjects(good, failing(func(s *model.Snapshot) bool {
 				return s.Ingress(web("admin")) != nil && bad(s.Ingress(web("admin")))
 			}))
 		}
@@ -240,7 +242,7 @@ func TestPasswordsThatCannotBeReadCloseTheirIngressAndAreNotQuoted(t *testing.T)
 		t.Fatalf("with its passwords, the Ingress is %s", got)
 	}
 	b.Update(func(b *source.Batch) {
-		source.Store(b, &b.PasswordSecrets, source.Convert(secret, func(o *corev1.Secret) (*source.PasswordObject, bool) {
+		source.Store(b, &b.PasswordSecrets, source.Convert(secret, func(o *corev1.Secret) (*source.PasswordSecret, bool) {
 			panic(string(o.Data["auth"]))
 		}))
 	})
@@ -303,13 +305,13 @@ func TestIsolateFindsEveryCulpritAmongManyServicesWithFewTrials(t *testing.T) {
 			return s.Service(web(n)) != nil && len(s.Service(web(n)).Frontends) == 1
 		})
 	})
-	b.Isolate(nil, plan) // as after a restart
+	b.QuarantinePanickingObjects(nil, plan) // as after a restart
 	wantAside(t, b.Current(), "Service default/s17", "Service default/s700")
 	if trials > 50 || b.Current().ServiceCount() != 1000 {
 		t.Errorf("%d trials, %d Services", trials, b.Current().ServiceCount())
 	}
 	isolated := b.Current()
-	b.Isolate(nil, plan) // as another node does
+	b.QuarantinePanickingObjects(nil, plan) // as another node does
 	if b.Update(func(*source.Batch) {}); b.Current() != isolated {
 		t.Error("there is a new revision without a change")
 	}
@@ -334,7 +336,7 @@ func TestAnIngressThatPanicsWithAnotherOneIsTakenWhenThatIsDeleted(t *testing.T)
 	b := cluster(t)
 	good := b.Current()
 	readIngress(b, shop("second", "/second"), works(ingress.Convert))
-	b.Isolate(good, failing(func(s *model.Snapshot) bool {
+	b.QuarantinePanickingObjects(good, failing(func(s *model.Snapshot) bool {
 		return s.Ingress(web("open")) != nil && s.Ingress(web("second")) != nil
 	}))
 	wantAside(t, b.Current(), "Ingress default/second")

@@ -38,8 +38,8 @@ func TestAChangedObjectIsFollowedToItsReferrersOnly(t *testing.T) {
 		{func() { w.NamedSecrets.Set(&SecretObject{Name: name("own")}) }, "[default/moved]"},
 		{func() { w.Secrets.Set(&SecretObject{Name: name("fallback")}) }, "[default/unnamed]"},
 		{func() { w.Secrets.Set(&SecretObject{Name: name("unused")}) }, "[]"},
-		{func() { w.PasswordSecrets.Set(&PasswordObject{Name: name("shared")}) }, "[default/password]"},
-		{func() { w.IngressConfigMaps.Set(&HeadersObject{Name: name("shared")}) }, "[default/headers]"},
+		{func() { w.PasswordSecrets.Set(&PasswordSecret{Name: name("shared")}) }, "[default/password]"},
+		{func() { w.IngressConfigMaps.Set(&IngressConfigMap{Name: name("shared")}) }, "[default/headers]"},
 		{func() { w.IngressClasses.Set(&IngressClassObject{Name: "shared"}) }, "[default/class default/field]"},
 	} {
 		c.change()

@@ -172,9 +172,10 @@ func TestARestoredStatusIsAChangeAlthoughStatusesAreShared(t *testing.T) {
 	fillRoutes(t, b, strings.ReplaceAll(plainRoute, "True", "False"), 1)
 	fillRoutes(t, b, plainRoute, 1)
 	changes := 0
-	b.Current().GatewayAPI.Reported.Diff(first.GatewayAPI.Reported, func(_ model.ObjectRef, _, _ *model.ReportedStatus) {
-		changes++
-	})
+	b.Current().GatewayAPI.ReportedStatuses.Diff(first.GatewayAPI.ReportedStatuses,
+		func(_ model.ObjectRef, _, _ *model.ReportedStatus) {
+			changes++
+		})
 	if changes != 1 {
 		t.Errorf("%d statuses have changed, want 1", changes)
 	}

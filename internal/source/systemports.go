@@ -59,9 +59,9 @@ func (j *joiner) indexNodeAddrs(node *model.Node, delta int) {
 	// Count the addresses that serve NodePorts. A Service that uses one as its external address may now win or lose a port
 	// to a NodePort, so recheck those Services.
 	nodeWithSettings := model.Node{
-		Addrs:     node.Addrs,
-		NodePorts: j.Restrictions.NodePortRanges,
-		KubeProxy: j.Restrictions.ProxySettings,
+		Addrs:         node.Addrs,
+		NodePortCIDRs: j.Restrictions.NodePortRanges,
+		KubeProxy:     j.Restrictions.ProxySettings,
 	}
 	for _, addr := range node.Addrs {
 		if !nodeWithSettings.ServesNodePortsAt(addr) {
@@ -220,7 +220,7 @@ func (m *machineIndex) setFrontendFlags(svc *model.Service, frontends []model.Fr
 		if f.Kind == model.LoadBalancer {
 			addr := f.Addr.Addr()
 			f.SharedWithHost = m.mayBeMachineAddr(addr) || slices.Contains(m.apiAddrs, addr)
-			f.Foreign = hasForeignStatus(svc) && m.pools.PoolByAddr(addr) == nil
+			f.FromOtherLoadBalancer = hasForeignStatus(svc) && m.pools.PoolByAddr(addr) == nil
 		}
 		return f
 	}
@@ -245,7 +245,7 @@ func hasForeignStatus(svc *model.Service) bool {
 }
 
 // updatePools stores the new address pools. It rewrites each Service whose external address has entered or left a pool,
-// because only an address outside all pools can belong to another load balancer (Frontend.Foreign).
+// because only an address outside all pools can belong to another load balancer (Frontend.FromOtherLoadBalancer).
 func (j *joiner) updatePools(e *model.Editor, next *model.LoadBalancing) {
 	last := j.machines.pools
 	j.machines.pools = next

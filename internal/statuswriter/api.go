@@ -85,7 +85,7 @@ func (a API) WatchSnapshots(ctx context.Context, wakeup <-chan struct{},
 		} else {
 			a.Log.Error("a bug in minato interrupted the writing of statuses and Events; trying again", "error", failure)
 			if source, ok := a.Source.(apply.Isolator); ok {
-				source.Isolate(lastGood, dryrun.NewPlanner(dryrun.Config{}))
+				source.QuarantinePanickingObjects(lastGood, dryrun.NewPlanner(dryrun.Config{}))
 			}
 			requeueAfter = retryDelay
 			due = true

@@ -115,7 +115,7 @@ func invalidConfigEffect(l *model.LoadBalancing) string {
 func (w *AddressWriter) collectErrors(s *model.Snapshot, p *ipam.Plan) error {
 	var messages []string
 	if l := s.LoadBalancing; l.Problem != "" {
-		messages = append(messages, fmt.Sprintf("%s: %s%s", l.Origin, l.Problem, invalidConfigEffect(l)))
+		messages = append(messages, fmt.Sprintf("%s: %s%s", l.ConfigLocation, l.Problem, invalidConfigEffect(l)))
 	}
 	for _, d := range p.Decisions {
 		if b, failed := w.backoff[d.Service]; failed && d.Problem.Text == "" {

@@ -351,7 +351,7 @@ func (w *IngressWriter) recordProblems(s *model.Snapshot, decisions map[string]s
 		}
 		reason := decisions[i.DedicatedClass].noAddressReason
 		if reason != "" && i.Served && statusFromPublishFlag(i).isEmpty() {
-			problems.Add(o, events.NotAsWritten, reason)
+			problems.Add(o, events.ReasonNotAsWritten, reason)
 		}
 	}
 

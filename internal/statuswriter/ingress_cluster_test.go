@@ -81,7 +81,7 @@ func TestTheClassIsMadeOnlyWhereThereIsNone(t *testing.T) {
 	other.eventually("a round that has seen the Ingress", func() bool {
 		s := other.builder.Current()
 		return s.Ingress(model.IngressName{Namespace: "default", Name: "site"}) != nil &&
-			slices.ContainsFunc(other.board.Entries(), func(e status.Entry) bool { return e.Applied >= s.Revision })
+			slices.ContainsFunc(other.board.Entries(), func(e status.Entry) bool { return e.AppliedRevision >= s.Revision })
 	})
 	if all, err := other.client.NetworkingV1().IngressClasses().List(t.Context(), metav1.ListOptions{}); err != nil ||
 		len(all.Items) != 1 {

@@ -39,7 +39,7 @@ func TestAMissingDefaultCertificateIsLoggedOncePerChange(t *testing.T) {
 	} {
 		b.Update(change)
 		if err := board.Wait(t.Context(), func(all []status.Entry) bool {
-			return len(all) == 1 && all[0].Applied == b.Current().Revision
+			return len(all) == 1 && all[0].AppliedRevision == b.Current().Revision
 		}); err != nil {
 			t.Fatal(err)
 		}

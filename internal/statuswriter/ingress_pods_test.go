@@ -35,7 +35,7 @@ func startWriter(t *testing.T, policy source.AdminRestrictions, writer func(API)
 	w.builder.Update(func(b *source.Batch) { b.Restrictions = policy })
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
-	running.Go(func() { _ = kube.Run(t.Context(), w.client, w.builder, kube.WatchOptions{Ingresses: true}) })
+	running.Go(func() { _ = kube.Run(t.Context(), w.client, w.builder, kube.WatchOptions{WatchIngresses: true}) })
 	running.Go(func() {
 		_ = writer(API{Client: w.client, Source: w.builder, Board: new(status.Board), Log: slog.New(slog.DiscardHandler),
 			Events: recorder})(t.Context())

@@ -306,7 +306,7 @@ func TestAServiceOfTheNameThatIsNotOursIsLeftAlone(t *testing.T) {
 		s := w.builder.Current()
 		return s.Ingress(model.IngressName{Namespace: "default", Name: "site"}) == nil &&
 			slices.ContainsFunc(w.board.Entries(), func(e status.Entry) bool {
-				return e.Component == IngressComponent && e.Applied >= s.Revision
+				return e.Component == IngressComponent && e.AppliedRevision >= s.Revision
 			})
 	})
 	if _, err := w.client.CoreV1().Services(ProxyService.Namespace).Get(t.Context(), ProxyService.Name,

@@ -12,9 +12,9 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// PublishPolicyEngine stores the state of NetworkPolicy enforcement in an annotation of the DNS Service, for clients
-// that can reach only the Kubernetes API. A nil state removes the annotation.
-func (a API) PublishPolicyEngine(ctx context.Context, e *netpol.EngineState) error {
+// PublishNetworkPolicyState stores the state of NetworkPolicy enforcement in an annotation of the DNS Service, for
+// clients that can reach only the Kubernetes API. A nil state removes the annotation.
+func (a API) PublishNetworkPolicyState(ctx context.Context, e *netpol.EngineState) error {
 	var value *string
 	if e != nil {
 		text, _ := json.Marshal(e) // cannot fail: it holds only strings

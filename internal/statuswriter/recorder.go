@@ -48,9 +48,9 @@ func NewEventRecorder(api API, reportDelay time.Duration) *EventRecorder {
 	}
 }
 
-// Warn records an Event about a Service without delay. It does not repeat the Event as long as the Service exists, and
-// it does not block.
-func (r *EventRecorder) Warn(node string, service model.ServiceName, reason, text string) {
+// WarnAboutService records an Event about a Service without delay. It does not repeat the Event as long as the Service
+// exists, and it does not block.
+func (r *EventRecorder) WarnAboutService(node string, service model.ServiceName, reason, text string) {
 	r.problems.Add(node, events.ServiceObject(service), events.Warning{Reason: reason, Text: text})
 }
 
@@ -76,7 +76,7 @@ func (r *EventRecorder) recordProblems(s *model.Snapshot) {
 		if c.New == nil {
 			r.problems.Forget(events.ServiceObject(c.Name))
 		} else if !r.recordsNodeProblemsOnly {
-			r.problems.Set(events.NotAsWritten, events.ServiceObject(c.Name), r.reportDelay,
+			r.problems.Set(events.ReasonNotAsWritten, events.ServiceObject(c.Name), r.reportDelay,
 				events.FromFindings(c.New.Findings)...)
 		}
 	}

@@ -129,19 +129,20 @@ func TestWhatANodeFindsIsToldOnceEvenAfterAnError(t *testing.T) {
 	}, external("web-1", "192.0.2.1", 1), external("web-2", "192.0.2.2", 2))
 	name := model.ServiceName{Namespace: "default", Name: "web-1"}
 	for range 3 {
-		w.notices.Warn("node1", name, "FailedToStartServiceHealthcheck", "port 30001 is taken")
+		w.notices.WarnAboutService("node1", name, "FailedToStartServiceHealthcheck", "port 30001 is taken")
 	}
 	first := "Service/web-1 Warning FailedToStartServiceHealthcheck port 30001 is taken"
 	w.wait(first)
-	w.notices.Warn("node1", name, "FailedToStartServiceHealthcheck", "port 30001 is taken")
+	w.notices.WarnAboutService("node1", name, "FailedToStartServiceHealthcheck", "port 30001 is taken")
 	name.Name = "web-2"
-	w.notices.Warn("node1", name, "FailedToStartServiceHealthcheck", "port 30002 is taken")
+	w.notices.WarnAboutService("node1", name, "FailedToStartServiceHealthcheck", "port 30002 is taken")
 	w.wait(first, "Service/web-2 Warning FailedToStartServiceHealthcheck port 30002 is taken")
 }
 
 func TestAProcessOfOneNodeRecordsOnlyWhatThisNodeFinds(t *testing.T) {
 	w := startNotices(t, func(w *noticed) { w.forNode = true }, external("web-1", "300.0.0.1", 1),
 		external("web-2", "192.0.2.1", 2), external("web-3", "192.0.2.1", 3))
-	w.notices.Warn("node1", model.ServiceName{Namespace: "default", Name: "web-1"}, "AddressConflict", "it is taken")
+	w.notices.WarnAboutService("node1", model.ServiceName{Namespace: "default", Name: "web-1"},
+		"AddressConflict", "it is taken")
 	w.wait("Service/web-1 Warning AddressConflict it is taken")
 }

@@ -38,7 +38,7 @@ type AddressConfig struct {
 	ProbeAddrs func(context.Context, []netip.Addr) ([]netip.Addr, error)
 
 	MinRetryDelay, MaxRetryDelay time.Duration // per-Service backoff; by default it doubles from 200 ms to 1 min
-	ObserveTimeout               time.Duration // how long a write may take to show in a snapshot; default 10 s
+	WriteVisibleTimeout          time.Duration // how long a write may take to show in a snapshot; default 10 s
 }
 
 // The rate limit for writes, which keeps thousands of new Services from overloading the API server.
@@ -86,7 +86,7 @@ type backoff struct {
 func NewAddressWriter(cfg AddressConfig) *AddressWriter {
 	cfg.MinRetryDelay = cmp.Or(cfg.MinRetryDelay, 200*time.Millisecond)
 	cfg.MaxRetryDelay = cmp.Or(cfg.MaxRetryDelay, time.Minute)
-	cfg.ObserveTimeout = cmp.Or(cfg.ObserveTimeout, 10*time.Second)
+	cfg.WriteVisibleTimeout = cmp.Or(cfg.WriteVisibleTimeout, 10*time.Second)
 
 	return &AddressWriter{
 		cfg:           cfg,
@@ -138,7 +138,7 @@ func (w *AddressWriter) detectChanges(s *model.Snapshot) bool {
 	}
 
 	affectsAllocation := func(c model.ServiceChange) bool { return !ipam.SameAllocationInputs(c.Old, c.New) }
-	return first || ipam.NodeChangesAffectPlan(s.LoadBalancing, changes.NodeChanges) || changes.LoadBalancing ||
+	return first || ipam.NodeChangesAffectPlan(s.LoadBalancing, changes.NodeChanges) || changes.LoadBalancingChanged ||
 		slices.ContainsFunc(changes.Services, affectsAllocation)
 }
 
@@ -205,8 +205,8 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 	}
 
 	if len(w.recentWrites) > 0 {
-		// If no snapshot shows a write within ObserveTimeout, somebody has reverted it. Reconcile again then.
-		requeueAfter = shorterWait(requeueAfter, w.cfg.ObserveTimeout)
+		// If no snapshot shows a write within WriteVisibleTimeout, somebody has reverted it. Reconcile again then.
+		requeueAfter = shorterWait(requeueAfter, w.cfg.WriteVisibleTimeout)
 	}
 
 	w.problems.Replace(AddressComponent, 0, problems)
@@ -296,12 +296,12 @@ func (w *AddressWriter) recordWriteResult(write *pendingWrite) {
 }
 
 // pruneServiceState forgets the Services that are gone or no longer served. It also drops each entry of recentWrites
-// once the snapshot shows it or ObserveTimeout has passed.
+// once the snapshot shows it or WriteVisibleTimeout has passed.
 func (w *AddressWriter) pruneServiceState(s *model.Snapshot) {
 	for n, last := range w.recentWrites {
 		svc := s.Service(n)
 		observed := svc == nil || slices.Equal(svc.LoadBalancerAddrs, last.addrs)
-		if observed || time.Since(last.writtenAt) >= w.cfg.ObserveTimeout {
+		if observed || time.Since(last.writtenAt) >= w.cfg.WriteVisibleTimeout {
 			delete(w.recentWrites, n)
 		}
 	}

@@ -433,7 +433,7 @@ func TestAsideWhileMetalLBRuns(t *testing.T) {
 
 func TestAMistakeInAPeerIsAWarningOnTheBoard(t *testing.T) {
 	c := start(t, nil, config("peers: [{my-asn: 1, peer-address: 192.0.2.1}]\n"+onePool))
-	want := []status.Observation{{Part: "BGP", Text: "ConfigMap metallb-system/config: line 1: peer-asn is missing"}}
+	want := []status.Observation{{Subsystem: "BGP", Text: "ConfigMap metallb-system/config: line 1: peer-asn is missing"}}
 	eventually(t, "the warning", func() bool { return slices.Equal(c.board.Findings(), want) })
 }
 

@@ -59,13 +59,17 @@ func (w *AddressWriter) reportFindings(l *model.LoadBalancing, decisions []ipam.
 	var findings []status.Observation
 	for _, stranded := range []bool{true, false} {
 		if texts := byStranded[stranded]; len(texts) > 0 {
-			findings = append(findings, status.Observation{Part: "load balancers", Text: joinFirstFew(texts), Broken: stranded})
+			findings = append(findings, status.Observation{
+				Subsystem: "load balancers",
+				Text:      joinFirstFew(texts),
+				Broken:    stranded,
+			})
 		}
 	}
 
 	if l != nil {
 		if text := joinFirstFew(l.BGPNotes()); text != "" {
-			findings = append(findings, status.Observation{Part: "BGP", Text: text})
+			findings = append(findings, status.Observation{Subsystem: "BGP", Text: text})
 		}
 	}
 

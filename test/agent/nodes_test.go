@@ -63,7 +63,7 @@ func (c *lanCluster) keepSilentNodes(w http.ResponseWriter, r *http.Request) {
 	if lease, ok := o.(*coordinationv1.Lease); ok && lease.Name == deadnodes.LeaseName &&
 		lease.Namespace == "minato-system" {
 		c.mu.Lock()
-		c.published = append(c.published, lease.Annotations[deadnodes.Annotation])
+		c.published = append(c.published, lease.Annotations[deadnodes.DeadNodesAnnotation])
 		c.api.Set(lease)
 		c.mu.Unlock()
 	}

@@ -85,7 +85,7 @@ func TestAPeerThatRestartsOrFlapsGetsItsRoutesBackAndHarmsNoOther(t *testing.T) 
 			router.Config{ASN: routerASN, Neighbors: []router.Neighbor{{Addr: "172.29.0.11", ASN: nodeASN}}})
 		second := *s.peer
 		second.Name, second.Session.Addr = "steady", addr("172.29.0.1")
-		s.session.Hold, s.session.ConnectRetry = 3*time.Second, time.Second
+		s.session.HoldTime, s.session.ConnectRetry = 3*time.Second, time.Second
 		s.balancing.Peers = append(s.balancing.Peers, second)
 		s.start(kind)
 		s.router.AwaitRoutes(plain)

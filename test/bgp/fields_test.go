@@ -55,9 +55,11 @@ func TestEachFieldReachesTheRouter(t *testing.T) {
 		{name: "iBGP", edit: (*site).internal, want: []string{via + "path=[] pref=100"}},
 		{name: "iBGP has a local preference and no prepending", edit: func(s *site) {
 			s.internal()
-			s.ad.LocalPref, s.ad.Prepend = 250, 2
+			s.ad.LocalPref, s.ad.ASPathPrependCount = 250, 2
 		}, want: []string{via + "path=[] pref=250"}},
-		{name: "eBGP has prepending and no local preference", edit: func(s *site) { s.ad.LocalPref, s.ad.Prepend = 250, 2 },
+		{name: "eBGP has prepending and no local preference", edit: func(s *site) {
+			s.ad.LocalPref, s.ad.ASPathPrependCount = 250, 2
+		},
 			want: []string{via + "path=[64500 64500 64500] pref=100"}},
 		{name: "a password", edit: func(s *site) { s.session.Password, s.neighbor.Password = "sesame", "sesame" },
 			want: []string{plain}},
@@ -80,24 +82,26 @@ func TestEachFieldReachesTheRouter(t *testing.T) {
 			s.ad.LargeCommunities = [][3]uint32{{4200000001, 1, 2}}
 		}, want: []string{plain + " 64500:7 65535:65281 4200000001:1:2"}},
 		{name: "aggregation", edit: func(s *site) {
-			s.session.DualStack, s.ad.Length4, s.ad.Length6 = true, 28, 112
+			s.session.DualStack, s.ad.AggregationLengthV4, s.ad.AggregationLengthV6 = true, 28, 112
 			s.services = append(s.services, service("beside", "198.51.100.11"))
 		}, want: []string{"198.51.100.0/28 via " + node4 + " IGP path=[64500] pref=100",
 			"2001:db8::/112 via " + node6 + " IGP path=[64500] pref=100"}},
-		{name: "no aggregate beyond the pool", edit: func(s *site) { s.ad.Length4 = 8 },
+		{name: "no aggregate beyond the pool", edit: func(s *site) { s.ad.AggregationLengthV4 = 8 },
 			want: []string{"198.51.100.0/24 via " + node4 + " IGP path=[64500] pref=100"}},
 		{name: "several advertisements", edit: func(s *site) {
 			s.internal()
-			s.balancing.Pools[0].BGP = []model.BGPAdvertisement{{Length4: 32, Communities: []uint32{1<<16 | 1}},
-				{Length4: 32, Communities: []uint32{1<<16 | 2, 1<<16 | 1}, LocalPref: 50}, {Length4: 24},
-				{Length4: 25, Peers: []string{"another"}}, {Length4: 26, Nodes: model.Selectors{{{Key: "rack"}}}},
-				{Length4: 27, Services: model.Selectors{{{Key: "public"}}}}}
+			s.balancing.Pools[0].BGPAdvertisements = []model.BGPAdvertisement{{AggregationLengthV4: 32,
+				Communities: []uint32{1<<16 | 1}},
+				{AggregationLengthV4: 32, Communities: []uint32{1<<16 | 2, 1<<16 | 1}, LocalPref: 50}, {AggregationLengthV4: 24},
+				{AggregationLengthV4: 25, Peers: []string{"another"}},
+				{AggregationLengthV4: 26, Nodes: model.Selectors{{{Key: "rack"}}}},
+				{AggregationLengthV4: 27, Services: model.Selectors{{{Key: "public"}}}}}
 		}, want: []string{via + "path=[] pref=50 1:1 1:2", "198.51.100.0/24 via " + node4 + " IGP path=[] pref=100"}},
 		{name: "a router ID", edit: func(s *site) { s.session.RouterID = addr("10.9.8.7") }, want: []string{plain},
 			neighbor: `(Neighbor ID: +|remote router ID )10\.9\.8\.7`},
-		{name: "a hold time", edit: func(s *site) { s.session.Hold = 42 * time.Second }, want: []string{plain},
+		{name: "a hold time", edit: func(s *site) { s.session.HoldTime = 42 * time.Second }, want: []string{plain},
 			neighbor: `Hold timer: +[\d.]+/42|Hold time is 42`},
-		{name: "no hold time", edit: func(s *site) { s.session.Hold, s.session.Keepalive = 0, 0 }, want: []string{plain},
+		{name: "no hold time", edit: func(s *site) { s.session.HoldTime, s.session.Keepalive = 0, 0 }, want: []string{plain},
 			neighbor: `Hold timer: +[\d.]+/0|Hold time is 0`},
 		{name: "graceful restart", edit: func(s *site) { s.session.GracefulRestart = true }, want: []string{plain},
 			neighbor: `(?s)Neighbor capabilities.*Restart time: 120.*AF preserved: ipv4|IPv4 Unicast\(preserved\)`},
@@ -135,14 +139,14 @@ func TestAnUnnumberedPeerGetsBothFamilies(t *testing.T) {
 func TestAPeerWithoutLongASNumbersGetsShortOnes(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.neighbor.Lines, s.ad.Prepend = []string{"enable as4 off"}, 1
+	s.neighbor.Lines, s.ad.ASPathPrependCount = []string{"enable as4 off"}, 1
 	s.start(router.BIRD)
 	s.router.AwaitRoutes(web4 + "/32 via " + node4 + " IGP path=[64500 64500] pref=100")
 }
 
 func TestKeepalivesKeepASessionBeyondItsHoldTime(t *testing.T) {
 	forEachRouter(t, func(s *site, kind router.Kind) {
-		s.session.Hold, s.session.Keepalive = 6*time.Second, time.Second
+		s.session.HoldTime, s.session.Keepalive = 6*time.Second, time.Second
 		s.start(kind)
 		before := s.awaitSession("^up=true")
 		time.Sleep(7 * time.Second)
@@ -170,7 +174,8 @@ func TestBFDComesUpWithItsTimers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			forEachRouter(t, func(s *site, kind router.Kind) {
 				s.withBFD()
-				s.peer.BFD.Receive, s.peer.BFD.Transmit, s.peer.BFD.Multiplier = 900*time.Millisecond, 700*time.Millisecond, 6
+				s.peer.BFD.ReceiveInterval, s.peer.BFD.TransmitInterval, s.peer.BFD.Multiplier = 900*time.Millisecond,
+					700*time.Millisecond, 6
 				if edit(s); kind == router.BIRD && s.neighbor.MultiHop {
 					s.neighbor.Lines = []string{"source address " + s.session.Addr.String()}
 				}
@@ -191,7 +196,8 @@ func TestBFDIgnoresPacketsFromFurtherAwayThanTheMinimumTTL(t *testing.T) {
 	s.start(router.FRR)
 	s.awaitAnswer(showBFD[router.FRR], "Status: init") // it hears the node, which does not confirm
 	s.awaitSession("^up=true bfd=down")
-	s.peer.BFD = &model.BFDProfile{Receive: time.Second, Transmit: time.Second, Multiplier: 3, MinimumTTL: 254}
+	s.peer.BFD = &model.BFDProfile{ReceiveInterval: time.Second, TransmitInterval: time.Second,
+		Multiplier: 3, MinimumTTL: 254}
 	s.apply()
 	s.awaitSession("^up=true bfd=up")
 }

@@ -73,12 +73,13 @@ func newSite(t *testing.T) *site {
 		node:     model.Node{Name: "node1", Ready: true, Addrs: []netip.Addr{addr(node4), addr(node6)}},
 		services: []*model.Service{service("web", web4, web6)},
 		config:   router.Config{ASN: routerASN, Neighbors: []router.Neighbor{{Addr: node4, ASN: nodeASN}}}}
-	s.balancing.Pools = []model.Pool{{Name: "routed", Advertised: true,
-		Ranges: []model.AddrRange{prefixRange("198.51.100.0/24"), prefixRange("2001:db8::/64"), prefixRange("10.8.0.0/16")},
-		BGP:    []model.BGPAdvertisement{{Length4: 32, Length6: 128}}}}
+	s.balancing.Pools = []model.Pool{{Name: "routed", RestrictedByAdvertisements: true,
+		Ranges: []model.AddrRange{prefixRange("198.51.100.0/24"), prefixRange("2001:db8::/64"),
+			prefixRange("10.8.0.0/16")},
+		BGPAdvertisements: []model.BGPAdvertisement{{AggregationLengthV4: 32, AggregationLengthV6: 128}}}}
 	s.balancing.Peers = []model.BGPPeer{{Name: "top", Session: model.BGPSession{Addr: addr(router4), Port: 179,
-		LocalASN: nodeASN, PeerASN: routerASN, Hold: 90 * time.Second, Keepalive: 30 * time.Second}}}
-	s.peer, s.ad, s.neighbor = &s.balancing.Peers[0], &s.balancing.Pools[0].BGP[0], &s.config.Neighbors[0]
+		LocalASN: nodeASN, PeerASN: routerASN, HoldTime: 90 * time.Second, Keepalive: 30 * time.Second}}}
+	s.peer, s.ad, s.neighbor = &s.balancing.Peers[0], &s.balancing.Pools[0].BGPAdvertisements[0], &s.config.Neighbors[0]
 	s.session = &s.peer.Session
 	for _, ns := range []netns.NS{s.nodeNS, s.routerNS} {
 		s.run(ns, "sysctl -qw net.ipv6.conf.default.accept_dad=0 net.ipv6.conf.all.accept_dad=0")
@@ -117,7 +118,8 @@ func service(name string, addrs ...string) *model.Service {
 // withBFD gives both sides BFD. The node's timers are slow enough for a busy machine.
 func (s *site) withBFD() {
 	s.neighbor.BFD = true
-	s.peer.BFD = &model.BFDProfile{Receive: 300 * time.Millisecond, Transmit: 300 * time.Millisecond, Multiplier: 10,
+	s.peer.BFD = &model.BFDProfile{ReceiveInterval: 300 * time.Millisecond,
+		TransmitInterval: 300 * time.Millisecond, Multiplier: 10,
 		MinimumTTL: 254}
 }
 
@@ -147,7 +149,7 @@ func (s *site) apply() {
 	l, node := s.balancing, s.node
 	l.Peers, l.Pools = append([]model.BGPPeer(nil), l.Peers...), append([]model.Pool(nil), l.Pools...)
 	for i := range l.Pools {
-		l.Pools[i].BGP = append([]model.BGPAdvertisement(nil), l.Pools[i].BGP...)
+		l.Pools[i].BGPAdvertisements = append([]model.BGPAdvertisement(nil), l.Pools[i].BGPAdvertisements...)
 	}
 	next := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetLoadBalancing(&l)

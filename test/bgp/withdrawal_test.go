@@ -53,9 +53,9 @@ func TestOnlyAPlannedWithdrawalIsAnnouncedFirst(t *testing.T) {
 		edit    func(*site)
 		planned bool
 	}{
-		"the node is excluded":      {func(s *site) { s.node.NoLoadBalancers = true }, true},
+		"the node is excluded":      {func(s *site) { s.node.ExcludedFromLoadBalancers = true }, true},
 		"the node is not selected":  {func(s *site) { s.ad.Nodes = model.Selectors{{{Key: "rack"}}} }, true},
-		"the advertisement is gone": {func(s *site) { s.balancing.Pools[0].BGP = nil }, true},
+		"the advertisement is gone": {func(s *site) { s.balancing.Pools[0].BGPAdvertisements = nil }, true},
 		"the peer is gone":          {func(s *site) { s.balancing.Peers = nil }, true},
 		"the node stops":            {func(s *site) { s.speaker.SetLeaving(true) }, true},
 		"the Service is gone":       {func(s *site) { s.services = nil }, false},
@@ -199,7 +199,8 @@ func TestAnotherBFDProfileKeepsTheSession(t *testing.T) {
 		s.start(kind)
 		before := s.awaitSession("^up=true bfd=up")
 		s.awaitAnswer(showBFD[kind], `Up |Status: up`)
-		s.peer.BFD = &model.BFDProfile{Receive: 900 * time.Millisecond, Transmit: 700 * time.Millisecond, Multiplier: 6}
+		s.peer.BFD = &model.BFDProfile{ReceiveInterval: 900 * time.Millisecond,
+			TransmitInterval: 700 * time.Millisecond, Multiplier: 6}
 		s.apply()
 		s.awaitAnswer(showBFD[kind], slowerTimers)
 		if after := s.awaitSession("^up=true bfd=up"); !after.Since.Equal(before.Since) {

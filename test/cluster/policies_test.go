@@ -184,7 +184,7 @@ func outcomeOf(r explain.Result, answered []string) string {
 
 func denied(r explain.Result) bool {
 	p := r.NetworkPolicies
-	return p != nil && p.SuggestedYAML+p.NeedsLocalPolicy+p.NoFixReason != ""
+	return p != nil && p.SuggestedYAML+p.ServiceNeedingLocalPolicy+p.NoFixReason != ""
 }
 
 // delivered returns the addresses of the backends that answer, according to explain.
@@ -210,7 +210,8 @@ func (p *policyCluster) repair(t *testing.T, queries []explain.Query, results []
 	var blocked []explain.Query
 	var documents []string
 	for i, r := range results {
-		if r.NetworkPolicies != nil && r.NetworkPolicies.SuggestedYAML != "" && r.NetworkPolicies.NeedsLocalPolicy == "" {
+		if r.NetworkPolicies != nil && r.NetworkPolicies.SuggestedYAML != "" &&
+			r.NetworkPolicies.ServiceNeedingLocalPolicy == "" {
 			blocked = append(blocked, queries[i])
 			documents = append(documents, strings.Split(r.NetworkPolicies.SuggestedYAML, "---\n")...)
 		}

@@ -149,7 +149,7 @@ func (w *world) explain(s *model.Snapshot, c connection) (explain.Result, error)
 
 // explained is what explain knows of the world.
 func (w *world) explained(s *model.Snapshot) explain.World {
-	return explain.World{Snapshot: s, Names: w.names.View(), Zone: zone, DNSService: dnsService, LocalDNS: true,
+	return explain.World{Snapshot: s, Names: w.names.View(), Zone: zone, DNSService: dnsService, HasNodeLocalDNS: true,
 		ServiceCIDRs: []netip.Prefix{serviceCIDR}, ResolveUpstream: w.resolve, Nodes: sight{w: w}, LANClient: sight{w: w}}
 }
 
@@ -161,7 +161,9 @@ type sight struct {
 
 func (sight) NodeWithAddr(netip.Addr) (string, error) { return "node1", nil } // the LAN routes all Services to it
 func (sight) CanReadSockets() (ofNodes, ofPods bool)  { return true, false }
-func (s sight) Refuses(a netip.Addr) (bool, error)    { return s.w.network.HostRejects(a), nil }
+func (s sight) Refuses(a netip.Addr) (bool, error) {
+	return s.w.network.HostRejectsConnectionsTo(a), nil
+}
 
 func (s sight) IsListening(node string, at netip.AddrPort, p model.Protocol) (bool, error) {
 	return s.w.network.HasListener(node, at, uint8(p))
@@ -257,11 +259,11 @@ func (c connection) pinned(w *world, s *model.Snapshot, got map[string]bool, see
 	switch {
 	case err != nil:
 		return err
-	case r.Pinned == nil || !got[r.Pinned.Backend.String()]:
-		return fmt.Errorf("%v answered, and then explain has the client kept at %v", got, r.Pinned)
-	case len(r.Backends) != 1 || r.Backends[0].Addr != r.Pinned.Backend || r.Pinned.TTL <= 0 ||
-		r.Pinned.TTL > 3*time.Hour:
-		return fmt.Errorf("the client is kept at %v, and the backends are %v", r.Pinned, r.Backends)
+	case r.AffinityPin == nil || !got[r.AffinityPin.Backend.String()]:
+		return fmt.Errorf("%v answered, and then explain has the client kept at %v", got, r.AffinityPin)
+	case len(r.Backends) != 1 || r.Backends[0].Addr != r.AffinityPin.Backend || r.AffinityPin.TTL <= 0 ||
+		r.AffinityPin.TTL > 3*time.Hour:
+		return fmt.Errorf("the client is kept at %v, and the backends are %v", r.AffinityPin, r.Backends)
 	}
 	seen.pinned.Add(1)
 	return nil

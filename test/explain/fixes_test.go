@@ -30,7 +30,7 @@ const glance = 30 * time.Millisecond
 
 func TestAPrintedFixAdmitsItsClientAndNoOther(t *testing.T) {
 	g, d, counts := newGuarded(t), policySource(76), map[string]int{}
-	for denied, draws := 0, 0; denied < testenv.Rounds(500) && !t.Failed(); draws++ {
+	for denied, draws := 0, 0; denied < testenv.PropertyTestRounds(500) && !t.Failed(); draws++ {
 		if draws%40 == 0 {
 			g.redraw(d)
 		}
@@ -46,7 +46,7 @@ func TestAPrintedFixAdmitsItsClientAndNoOther(t *testing.T) {
 		switch fix := r.NetworkPolicies; {
 		case fix.NoFixReason != "" && fix.SuggestedYAML == "":
 			counts["no fix: "+regexp.MustCompile(`\S+/\S+`).ReplaceAllString(fix.NoFixReason, "X")]++
-		case fix.NeedsLocalPolicy != "":
+		case fix.ServiceNeedingLocalPolicy != "":
 			counts["fixed with Local"]++
 			g.tryFix(a, fix)
 		default:
@@ -54,7 +54,7 @@ func TestAPrintedFixAdmitsItsClientAndNoOther(t *testing.T) {
 			g.tryFix(a, fix)
 		}
 	}
-	if t.Log(counts); counts["fixed"] < testenv.Rounds(200) || counts["fixed with Local"] == 0 {
+	if t.Log(counts); counts["fixed"] < testenv.PropertyTestRounds(200) || counts["fixed with Local"] == 0 {
 		t.Error("too few connections got a fix")
 	}
 }
@@ -95,7 +95,7 @@ func (g *guarded) tryFix(a attempt, fix *explain.PolicyReport) {
 			added[name], removed[name], g.judge.policies = &p, nil, append(slices.Clip(g.judge.policies), o)
 		}
 	}
-	if g.local = fix.NeedsLocalPolicy != ""; g.local {
+	if g.local = fix.ServiceNeedingLocalPolicy != ""; g.local {
 		g.take(strings.ReplaceAll(g.services, "type: NodePort", "type: NodePort, externalTrafficPolicy: Local"), nil)
 		defer func() { g.local, g.snapshot = false, g.take(g.services, nil) }()
 	}

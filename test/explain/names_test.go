@@ -103,7 +103,7 @@ func (c client) PodByIP(a netip.Addr) (model.Pod, bool)     { return c.pod, a ==
 func (client) PodsInNamespace(string) []model.Pod           { return nil }
 func (client) PodsMatching(string) []model.Pod              { return nil }
 func (client) PodsOnNode(string) []model.Pod                { return nil }
-func (client) SliceOwners(string) map[string]string         { return nil }
+func (client) ServicesBySliceName(string) map[string]string { return nil }
 func (client) NetworkPolicies(string) []model.NetworkPolicy { return nil }
 
 func (d draw) client(w *world) client {

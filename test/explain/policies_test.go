@@ -259,7 +259,7 @@ func (a attempt) try(within time.Duration) error {
 func (g *guarded) explain(a attempt) (explain.Result, error) {
 	w, to := g.explained(g.snapshot), a.to.String()
 	w.Pods, w.ProxyService = g.objects, model.IngressService
-	w.SetPolicyEngine(&netpol.EngineState{Mode: netpol.Enforce, Proxy: netpol.ProxyPods(nil)})
+	w.SetPolicyEngine(&netpol.EngineState{Mode: netpol.Enforce, ProxyPods: netpol.ProxyPods(nil)})
 	if a.path != "" {
 		to = "http://" + to + a.path
 	}

@@ -39,7 +39,7 @@ func delay(to, from net.Conn) {
 type discarding struct{}
 
 func (discarding) Serve(_ context.Context, r *message.Request, w message.Responder) {
-	if pacer, ok := w.(message.Pacer); ok {
+	if pacer, ok := w.(message.ReadThrottler); ok {
 		pacer.MarkCounted()
 	}
 	if _, err := io.Copy(io.Discard, r.Body.Stream); err == nil {

@@ -56,7 +56,7 @@ func startEngines(t testing.TB) engines {
 		io.WriteString(w, "well")
 	}))
 	t.Cleanup(backend.Close)
-	start := func(engine route.Engine) Proxy {
+	start := func(engine route.HTTPEngine) Proxy {
 		return StartProxy(t, proxy.Config{Settings: route.Settings{Engine: engine},
 			Log: slog.New(slog.NewTextHandler(panicking{}, &slog.HandlerOptions{Level: slog.LevelError}))},
 			backend.Listener.Addr().String(), model.HTTP)

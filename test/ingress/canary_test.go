@@ -193,7 +193,8 @@ func (r release) explain(to string) explain.Result {
 func (r release) showRoutes() (rows show.Routes, text string) {
 	r.t.Helper()
 	snapshot := r.source.Current().ForNode(&model.Node{Name: "node1"})
-	view, err := show.NewView("routes", show.World{Snapshot: snapshot, Ingress: route.New(snapshot)}, model.ServiceName{})
+	view, err := show.NewView("routes", show.World{Snapshot: snapshot, RoutePlan: route.New(snapshot)},
+		model.ServiceName{})
 	must(r.t, err)
 
 	var out strings.Builder

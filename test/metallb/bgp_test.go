@@ -44,12 +44,13 @@ func TestAnAgentFollowsTheObjectsForBGP(t *testing.T) {
 	m.put(t, "v1beta1", "BGPPeer", "old", "{myASN: 4200000000, peerASN: 64513, peerAddress: 192.0.2.1, holdTime: 30s, "+
 		"peerPort: 0, nodeSelectors: [{matchExpressions: [{key: rack, operator: In, values: [a]}]}]}")
 	m.waitConfig(t, "the peer of v1beta1, and the community", func(l *model.LoadBalancing) bool {
-		if len(l.Peers) != 1 || len(l.Pools[0].BGP) != 1 {
+		if len(l.Peers) != 1 || len(l.Pools[0].BGPAdvertisements) != 1 {
 			return false
 		}
 		s := l.Peers[0].Session
-		return s.LocalASN == 4200000000 && s.Port == 179 && s.Hold == 30*time.Second && s.Keepalive == 10*time.Second &&
-			l.Peers[0].Nodes.String() == "rack=a" && slices.Equal(l.Pools[0].BGP[0].Communities, []uint32{0xffffff01})
+		return s.LocalASN == 4200000000 && s.Port == 179 && s.HoldTime == 30*time.Second && s.Keepalive == 10*time.Second &&
+			l.Peers[0].Nodes.String() == "rack=a" && slices.Equal(l.Pools[0].BGPAdvertisements[0].Communities,
+			[]uint32{0xffffff01})
 	})
 
 	m.put(t, "v1beta2", "BGPPeer", "new",
@@ -64,7 +65,8 @@ func TestAnAgentFollowsTheObjectsForBGP(t *testing.T) {
 	}
 	hasPassword := func(want model.Password) func(*model.LoadBalancing) bool {
 		return func(l *model.LoadBalancing) bool {
-			return len(l.Peers) == 2 && l.Peers[0].Session.Password == want && l.Peers[0].BFD.Receive == 100*time.Millisecond
+			return len(l.Peers) == 2 && l.Peers[0].Session.Password == want &&
+				l.Peers[0].BFD.ReceiveInterval == 100*time.Millisecond
 		}
 	}
 	m.waitConfig(t, "the password", hasPassword("first"))

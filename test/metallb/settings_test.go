@@ -16,7 +16,8 @@ import (
 func TestOtherSettingsAndLateDefinitions(t *testing.T) {
 	const class = "example.com/lan"
 	m := startWithoutDefinitions(t, source.LoadBalancerDefaults{PoolNamespace: "kube-public", Class: class,
-		Links: &model.NodeNetworks{Node: "node1", Networks: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}})
+		AllocatorNetworks: &model.NodeNetworks{Node: "node1",
+			Networks: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}})
 	eventually(t, "the watches of all definitions", func() bool { return m.definitionWatches.Load() == 6 })
 	m.define(t)
 	m.apply(t, "ipaddresspools", "misplaced", "{addresses: [192.0.2.0/29]}")

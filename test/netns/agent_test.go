@@ -81,7 +81,7 @@ func TestNodePortsAtAllAddresses(t *testing.T) {
 		}
 	}
 	refused("at another machine", outsideAddr+":30001")
-	w.configure(&model.KubeProxySettings{NodePorts: model.NodePortAddresses{Primary: true}})
+	w.configure(&model.KubeProxySettings{NodePortAddresses: model.NodePortAddresses{Primary: true}})
 	netnstest.MustEcho(t, w.outside, "tcp", nodeAddr+":30001")
 	refused("with primary", floating+":30001")
 	w.self = &model.Node{Name: w.self.Name, KubeProxy: w.self.KubeProxy}

@@ -49,7 +49,7 @@ func (w *world) countsElements() bool {
 		w.t.Fatal(err)
 	}
 	defer conn.Close()
-	_, counts, err := conn.Count(nfnl.IPv4, kernel.DefaultTable, rules.SetAffinity)
+	_, counts, err := conn.Count(nfnl.IPv4, kernel.DefaultTable, rules.SessionAffinityMap)
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -44,7 +44,7 @@ func (w *world) counted(service string) (c kernel.ConnectionCounts, endpoints ma
 		}
 		c.Forwarded, c.Refused, c.Dropped = c.Forwarded+p.Forwarded, c.Refused+p.Refused, c.Dropped+p.Dropped
 		for _, e := range p.Endpoints {
-			if !e.Counted {
+			if !e.HasCounter {
 				w.t.Errorf("%s is not counted", e.Addr)
 			}
 			endpoints[e.Addr.Addr().String()] += e.Forwarded

@@ -109,7 +109,7 @@ func TestFlowsAreToldAsTheyBeginAndWithTheirState(t *testing.T) {
 	}
 	defer c.Close()
 	half := []string{"established", "fin wait", "close wait"} // the server closes when it has said its words
-	for protocol, want := range map[model.Protocol][]string{model.TCP: half, model.UDP: {nfnl.Replied}} {
+	for protocol, want := range map[model.Protocol][]string{model.TCP: half, model.UDP: {nfnl.StateReplied}} {
 		found := false
 		if err := c.Flows(nfnl.IPv4, uint8(protocol), func(f nfnl.Flow) {
 			found = found || f.Dst == to && slices.Contains(want, f.State) && f.TTL > 0 &&

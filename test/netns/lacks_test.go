@@ -37,7 +37,7 @@ func TestConnectionsSpreadAsEvenlyAsChanceAllows(t *testing.T) {
 		}
 		// Each limit is the value of chi squared that chance exceeds once in a billion runs.
 		expect := func(want map[string]float64, limit float64, ask func() (string, error)) {
-			n, got, chiSquared := testenv.Rounds(10_000), map[string]float64{}, 0.0
+			n, got, chiSquared := testenv.PropertyTestRounds(10_000), map[string]float64{}, 0.0
 			for range n {
 				name, err := ask()
 				if err != nil {

@@ -82,7 +82,7 @@ func (w *drainWorld) startDrainer() {
 	if w.inherited, err = reset.OpenInherited(w.node, w.dp); err != nil {
 		w.t.Fatal(err)
 	}
-	d := drainer.New(drainer.Config{Tables: []drainer.ConnTable{r}, Inherited: w.inherited,
+	d := drainer.New(drainer.Config{Tables: []drainer.ConnTable{r}, InheritedConns: w.inherited,
 		Paused: func() bool { return false }, Log: slog.New(slog.NewTextHandler(w.t.Output(), nil))})
 
 	ctx, cancel := context.WithCancel(w.t.Context())

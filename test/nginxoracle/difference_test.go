@@ -72,7 +72,7 @@ func (d difference) undocumented(minato *side, r request) string {
 
 // reportsDifference reports whether the class, or an Ingress of a host, has a finding that ingress-nginx does not share.
 func (s *side) reportsDifference(host string) bool {
-	own := func(f model.Finding) bool { return !f.Shared }
+	own := func(f model.Finding) bool { return !f.AlsoInReplaced }
 	for i := range s.snapshot.Ingresses() {
 		if slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool { return r.Host == host }) &&
 			slices.ContainsFunc(slices.Concat(s.proxy.Plan().Findings(i.Name), i.TakenOverConfig.Findings), own) {

@@ -198,7 +198,7 @@ func (w *healthWorld) update(edit func(*source.Batch)) {
 	w.t.Helper()
 	w.builder.Update(edit)
 	next := w.builder.Current().Revision
-	w.wait(func(e status.Entry) bool { return e.Seen == next })
+	w.wait(func(e status.Entry) bool { return e.AttemptedRevision == next })
 }
 
 // wait waits until f is so for the health server and the dataplane.

@@ -32,7 +32,7 @@ func TestNodePortAddressesAreThoseOfKubeProxy(t *testing.T) {
 		t.Run(fmt.Sprint(u.Kind, " ", i), func(t *testing.T) {
 			n := &model.Node{Name: "node1"}
 			for _, r := range u.Ranges {
-				n.NodePorts = append(n.NodePorts, netip.MustParsePrefix(r))
+				n.NodePortCIDRs = append(n.NodePortCIDRs, netip.MustParsePrefix(r))
 			}
 			if u.Kind == upstream.Addresses {
 				checkAnswers(t, n, u)
@@ -40,7 +40,7 @@ func TestNodePortAddressesAreThoseOfKubeProxy(t *testing.T) {
 			}
 			n.Addrs = []netip.Addr{netip.MustParseAddr("127.0.0.1")}
 			got := len(n.NodePortAddrs(u.Family == corev1.IPv6Protocol)) > 0
-			if u.Loopback && !got && slices.ContainsFunc(n.NodePorts,
+			if u.Loopback && !got && slices.ContainsFunc(n.NodePortCIDRs,
 				func(p netip.Prefix) bool { return p.Addr().IsLoopback() && !p.Contains(n.Addrs[0]) }) {
 				excepted++
 				t.Skip(firstLoopback)

@@ -290,7 +290,7 @@ func sameLocal(t *testing.T, u upstream.Tracked) {
 	})
 	var got, want []string
 	for name, c := range (*health.Plan)(nil).Next(snapshot.ForNode(&model.Node{Name: "here"})).Checks {
-		if n := c.IPv4 + c.IPv6; n > 0 {
+		if n := c.NumIPv4Endpoints + c.NumIPv6Endpoints; n > 0 {
 			got = append(got, name.String()+" "+strconv.Itoa(n))
 		}
 	}

@@ -132,10 +132,10 @@ func (n *Node) start(succeeding bool) {
 	path, err := pass.New(pass.Config{Node: *n.Node, Commit: n.Dataplane.Commit, Log: log,
 		SetSupportsDSR: func(spreads bool) { n.Joined = spreads }})
 	n.must(err)
-	r, err := relay.New(relay.Config{Node: n.Name, Netns: n.NS, Addr: n.Addrs[0], Path: path,
+	r, err := relay.New(relay.Config{Node: n.Name, Netns: n.NS, Addr: n.Addrs[0], EgressPath: path,
 		HasPredecessor: succeeding, Warn: warn, Log: log})
 	n.must(err)
-	a, err := dsr.New(dsr.Config{Node: *n.Node, Commit: n.Dataplane.Commit, Path: path, SendsHeartbeats: true,
+	a, err := dsr.New(dsr.Config{Node: *n.Node, Commit: n.Dataplane.Commit, EgressPath: path, SendsHeartbeats: true,
 		Warn: warn, Log: log})
 	n.must(err)
 

@@ -209,7 +209,7 @@ func TestSomeNodesGetNoShare(t *testing.T) {
 		{peer: model.Peer{State: model.PeerDead, SupportsDSR: true}},
 		{peer: model.Peer{State: model.PeerStopped, SupportsDSR: true}},
 		{event: other.Name + ": its agent is too old"},
-		{model.Peer{SupportsDSR: true}, func(n *model.Node) { n.NoLoadBalancers = true }, ""},
+		{model.Peer{SupportsDSR: true}, func(n *model.Node) { n.ExcludedFromLoadBalancers = true }, ""},
 		{model.Peer{SupportsDSR: true}, func(n *model.Node) { n.Addrs = []netip.Addr{netip.MustParseAddr("172.31.0.1")} },
 			other.Name + ": the node is on another subnet"},
 	} {

@@ -20,7 +20,7 @@ import (
 // check does what the agents do every few seconds: they check their paths, and hear the results in the heartbeats.
 func (l *LAN) check(s *model.Service) {
 	for _, n := range l.Nodes {
-		n.Path.Check()
+		n.Path.UpdateObstacles()
 		l.changePeer(n, func(p *model.Peer) { p.SupportsDSR = n.Joined })
 	}
 	l.Set(s, nil)
@@ -51,7 +51,7 @@ func TestAFirewallThatDropsUntrackedPacketsIsReported(t *testing.T) {
 
 			for range Addrs { // the advice is for one IP family at a time
 				for _, n := range l.Nodes {
-					command := strings.Split(n.Path.Obstacles().NodeWide, "`")[1]
+					command := strings.Split(n.Path.Obstacles().AllPorts, "`")[1]
 					shell(t, n.NS, "%s", strings.Replace(command, "tables", strings.TrimPrefix(iptables, "ip"), 1))
 				}
 				l.check(l.web("r r r"))
@@ -61,7 +61,7 @@ func TestAFirewallThatDropsUntrackedPacketsIsReported(t *testing.T) {
 			l.Edit(func(e *model.Editor) { e.DeleteService(l.web("").Name) })
 			for _, n := range l.Nodes {
 				n.Apply(l.Snapshot)
-				if n.Path.Check() || strings.Contains(shell(t, n.NS, "nft list tables"), "minato-pass") {
+				if n.Path.UpdateObstacles() || strings.Contains(shell(t, n.NS, "nft list tables"), "minato-pass") {
 					t.Errorf("%s still checks its path", n.Name)
 				}
 			}
@@ -193,7 +193,7 @@ func TestPassedPacketsLeaveThroughTheQueueFQ(t *testing.T) {
 
 	l.check(l.web("t r r r"))
 	for _, n := range l.Nodes {
-		if obstacle := n.Path.Obstacles().NodeWide; obstacle != "" {
+		if obstacle := n.Path.Obstacles().AllPorts; obstacle != "" {
 			t.Fatal(n.Name, ": ", obstacle)
 		}
 	}

@@ -40,7 +40,8 @@ func TestAnEdgeNodeWithoutAPodAnnounces(t *testing.T) {
 	l := NewLAN(t, 4)
 	pools := *l.Snapshot.LoadBalancing
 	pool := pools.Pools[0]
-	pool.Advertised, pool.Advertisements = true, []model.L2Advertisement{{Nodes: model.Selectors{{{Key: "edge"}}}}}
+	pool.RestrictedByAdvertisements, pool.L2Advertisements = true,
+		[]model.L2Advertisement{{Nodes: model.Selectors{{{Key: "edge"}}}}}
 	pools.Pools = []model.Pool{pool}
 	l.Edit(func(e *model.Editor) {
 		e.SetLoadBalancing(&pools)

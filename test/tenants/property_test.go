@@ -27,7 +27,7 @@ func TestNoNamespaceChangesTheRoutesOfAnother(t *testing.T) {
 		t.Fatal(err)
 	}
 	compared := map[string]int{}
-	for seed := range testenv.Rounds(*pairs) {
+	for seed := range testenv.PropertyTestRounds(*pairs) {
 		random := rand.New(rand.NewPCG(uint64(seed), 48))
 		a, b := &tenant{Rand: random, name: "a", year: 2020}, &tenant{Rand: random, name: "b", year: 2021}
 		for _, n := range []*tenant{a, b} {
@@ -63,7 +63,7 @@ func TestNoNamespaceChangesTheRoutesOfAnother(t *testing.T) {
 	}
 	t.Log("compared requests:", compared)
 	for _, kind := range []string{"Ingress", "HTTPRoute"} {
-		if compared[kind] < testenv.Rounds(*pairs) {
+		if compared[kind] < testenv.PropertyTestRounds(*pairs) {
 			t.Errorf("only %d requests have reached an %s", compared[kind], kind)
 		}
 	}
@@ -157,7 +157,7 @@ func takesPath(path table.Path, b, a *table.Rule) bool {
 		return true
 	case a.IsDefault || b.IsDefault:
 		return !b.IsDefault
-	case a.Type == model.PathRegex && b.Type == model.PathRegex && a.Controller != nil && b.Controller != nil:
+	case a.Type == model.PathRegex && b.Type == model.PathRegex && a.ProxyConfig != nil && b.ProxyConfig != nil:
 		return len(b.Path) > len(a.Path) || len(b.Path) == len(a.Path) && b.Path > a.Path
 	}
 	return !exact(a) && (exact(b) || plain(b) > max(1, plain(a)) || a.Type == model.PathRegex && b.Path == a.Path)
@@ -193,7 +193,7 @@ type outcome struct {
 	policy       model.RoutePolicy
 	rewrite      model.Template
 	backends     []table.Backend
-	pools        []table.PoolUse
+	pools        []table.PoolReference
 	security     *model.HostTLS
 	redirected   bool
 	server       route.Resolution // of auth-url
@@ -206,7 +206,7 @@ func outcomeOf(p *route.Plan, found table.Result) outcome {
 		return outcome{}
 	}
 	// in a class that was taken over, one path has both types
-	if r.Controller.IsTakenOver() && r.Type == model.PathStringPrefix {
+	if r.ProxyConfig.IsTakenOver() && r.Type == model.PathStringPrefix {
 		r = new(*r)
 		r.Type = model.PathPrefix
 	}

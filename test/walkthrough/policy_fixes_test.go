@@ -102,7 +102,7 @@ func TestExplainFindsOutagesOfPoliciesAndItsFixesAreNarrow(t *testing.T) {
 		at := "http://" + world.InURL(s.Kubectl(t, "get", "service/db", "-o",
 			"jsonpath={.status.loadBalancer.ingress[0].ip}"))
 		s.awaitAnswer(t, "--all", "[PolicyBlocksOutside]", "1 broken")
-		if fix := s.applyFix(t, "svc/db --from lan"); fix.NeedsLocalPolicy != "default/db" {
+		if fix := s.applyFix(t, "svc/db --from lan"); fix.ServiceNeedingLocalPolicy != "default/db" {
 			t.Fatalf("%+v", fix)
 		}
 		s.Kubectl(t, "patch", "service/db", "-p", `{"spec": {"externalTrafficPolicy": "Local"}}`)

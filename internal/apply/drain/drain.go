@@ -231,9 +231,9 @@ func (t *Timers) ScheduledClose(conn model.Connection) model.ScheduledClose {
 	// The drain timeout also applies to a backend that the Service no longer lists, but only if the connection is this
 	// Service's own. It could also belong to a deleted Service that had the same address.
 	state := t.services[conn.Service]
-	if state.isUnknownBackend(conn.BackendKey) && !conn.Inherited {
-		viaHTTPProxy := conn.Via == model.Frontend{}
-		if viaHTTPProxy || slices.Contains(state.ownFrontends, conn.Via) {
+	if state.isUnknownBackend(conn.BackendKey) && !conn.PredatesService {
+		viaHTTPProxy := conn.ServiceFrontend == model.Frontend{}
+		if viaHTTPProxy || slices.Contains(state.ownFrontends, conn.ServiceFrontend) {
 			scheduled = scheduled.Earlier(state.closeTimeForUnknownBackends())
 		}
 	}
@@ -253,7 +253,7 @@ func (t *Timers) PredatesService(conn model.Connection) bool {
 	if !state.isUnknownBackend(conn.BackendKey) || t.routeServices[conn.Service] {
 		return false
 	}
-	return slices.Contains(state.newFrontends, conn.Via)
+	return slices.Contains(state.newFrontends, conn.ServiceFrontend)
 }
 
 // closeTimeForKnownBackend returns when the first of a backend's timers expires, or the zero value if the backend has
@@ -278,7 +278,7 @@ func (t *Timers) closeTimeForRoute(conn model.Connection) model.ScheduledClose {
 	// Find the latest close time among the route's Services.
 	var latest model.ScheduledClose
 	var sharesWithoutClose []model.ServiceShare
-	for _, share := range t.snapshot.Service(conn.Service).Shares[conn.Via.PortName] {
+	for _, share := range t.snapshot.Service(conn.Service).Shares[conn.ServiceFrontend.PortName] {
 		if share.Target == nil {
 			continue
 		}

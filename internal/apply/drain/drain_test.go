@@ -110,7 +110,7 @@ func (w *drainWorld) play(script string, through model.ServiceName) (ended strin
 		due := w.drains.DueServices(now, func(model.ServiceName) bool { return w.held }, admitAll)
 		sweeps += min(len(due), 1)
 		open = slices.DeleteFunc(open, func(b model.Backend) bool {
-			e := w.drains.ScheduledClose(model.Connection{Service: through, Via: w.via, BackendKey: b.Key()})
+			e := w.drains.ScheduledClose(model.Connection{Service: through, ServiceFrontend: w.via, BackendKey: b.Key()})
 			if due[through] == nil || !e.IsDue(now) {
 				return false
 			}
@@ -311,7 +311,7 @@ func TestOnlyAWitnessOfAServicesCreationKnowsWhatPredatesIt(t *testing.T) {
 		}
 		got := ""
 		for _, name := range []string{"a", "b", "c"} {
-			connection := model.Connection{Service: w.service.Name, Via: w.service.Frontends[0],
+			connection := model.Connection{Service: w.service.Name, ServiceFrontend: w.service.Frontends[0],
 				BackendKey: model.BackendKey{drainBackend(name), model.TCP}}
 			if due[w.service.Name] != nil && w.drains.PredatesService(connection) {
 				got += name

@@ -43,7 +43,7 @@ type InheritedConns interface {
 // Config holds the dependencies and settings of a Drainer.
 type Config struct {
 	Tables            []ConnTable
-	Inherited         InheritedConns // nil without conntrack
+	InheritedConns    InheritedConns // nil without conntrack
 	KeepDeadNodeConns bool           // do not close connections because of a node failure
 	Paused            func() bool    // while it returns true, no connections are closed
 	Log               *slog.Logger
@@ -110,7 +110,7 @@ func (d *Drainer) Publish(_ context.Context, next *model.Snapshot, held func(mod
 
 // ScheduledClose returns when and why a connection will be closed if nothing changes.
 func (d *Drainer) ScheduledClose(conn model.Connection) model.ScheduledClose {
-	conn.Inherited = d.cfg.Inherited != nil && d.cfg.Inherited.Has(conn)
+	conn.PredatesService = d.cfg.InheritedConns != nil && d.cfg.InheritedConns.Has(conn)
 
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -158,11 +158,11 @@ func (d *Drainer) listConnections(s *sweep) {
 }
 
 // predatesService reports whether conn is older than the Service that now has its ClusterIP. It always returns false if
-// Config.Inherited is nil.
+// Config.InheritedConns is nil.
 func (d *Drainer) predatesService(conn model.Connection) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.cfg.Inherited != nil && d.timers.PredatesService(conn)
+	return d.cfg.InheritedConns != nil && d.timers.PredatesService(conn)
 }
 
 // finishSweep closes the connections that listConnections found to be due. It then allows new sweeps for the same
@@ -255,7 +255,7 @@ func (d *Drainer) recordInherited(s *sweep) {
 		return
 	}
 
-	if err := d.cfg.Inherited.Add(inherited); err != nil {
+	if err := d.cfg.InheritedConns.Add(inherited); err != nil {
 		d.cfg.Log.Warn("cannot record the connections of a deleted Service; a restart will reset them", "error", err)
 	}
 }

@@ -8,9 +8,9 @@ import (
 // Observation is a problem in a subsystem that does not apply revisions, such as the host, the certificates or the
 // store.
 type Observation struct {
-	Part   string
-	Text   string // the cause, followed by the fix
-	Broken bool   // false for a warning, which leaves the cluster healthy
+	Subsystem string
+	Text      string // the cause, followed by the fix
+	Broken    bool   // false for a warning, which leaves the cluster healthy
 }
 
 // SetFindings replaces the problems that one check has reported. observer is any unique name for that check. Passing no

@@ -19,7 +19,7 @@ func (b *Board) Follow(ctx context.Context, s Source) error {
 	defer cancel()
 
 	for {
-		b.Publish(s.Current().Revision)
+		b.SetLatestRevision(s.Current().Revision)
 		select {
 		case <-ctx.Done():
 			return nil

@@ -39,8 +39,8 @@ func (c nodeCollector) Collect(out chan<- prometheus.Metric) {
 		if entry.Node != c.node {
 			continue
 		}
-		sendGauge(appliedRevisionDesc, float64(entry.Applied), entry.Component)
-		sendGauge(seenRevisionDesc, float64(entry.Seen), entry.Component)
+		sendGauge(appliedRevisionDesc, float64(entry.AppliedRevision), entry.Component)
+		sendGauge(seenRevisionDesc, float64(entry.AttemptedRevision), entry.Component)
 		sendGauge(failureCountDesc, float64(entry.Failures), entry.Component)
 		if !entry.Since.IsZero() {
 			sendGauge(stateSinceDesc, float64(entry.Since.UnixNano())/1e9, entry.Component)

@@ -14,13 +14,13 @@ import (
 
 // Entry is the state of one component on one node.
 type Entry struct {
-	Node      string    `json:"node"`
-	Component string    `json:"component"`
-	Applied   uint64    `json:"applied"`         // latest revision that was applied completely
-	Seen      uint64    `json:"seen"`            // latest revision that was attempted
-	Error     string    `json:"error,omitempty"` // error of the last attempt; empty if it succeeded
-	Since     time.Time `json:"since"`           // when the component began to fail, or else last advanced
-	Failures  int       `json:"failures,omitempty"`
+	Node              string    `json:"node"`
+	Component         string    `json:"component"`
+	AppliedRevision   uint64    `json:"applied"`         // latest revision that was applied completely
+	AttemptedRevision uint64    `json:"seen"`            // latest revision that was attempted
+	Error             string    `json:"error,omitempty"` // error of the last attempt; empty if it succeeded
+	Since             time.Time `json:"since"`           // when the component began to fail, or else last advanced
+	Failures          int       `json:"failures,omitempty"`
 	// Note warns about a requested feature that the component cannot provide. The component still counts as healthy.
 	Note string `json:"note,omitempty"`
 	// BehindSince is when Applied fell behind the published revision. It is zero if the component is up to date.
@@ -43,7 +43,7 @@ type entryKey struct{ node, component string }
 // Report records an attempt to apply a revision. A nil err means that it succeeded.
 func (b *Board) Report(node, component string, revision uint64, err error) {
 	b.updateEntry(node, component, func(e *Entry) {
-		e.Seen = revision
+		e.AttemptedRevision = revision
 		if err != nil {
 			e.recordFailure(err)
 		} else {
@@ -55,11 +55,11 @@ func (b *Board) Report(node, component string, revision uint64, err error) {
 
 // recordSuccess marks revision as applied. Applying the same revision again does not reset Since.
 func (e *Entry) recordSuccess(revision uint64) {
-	if e.Applied == revision && e.Error == "" && !e.Since.IsZero() {
+	if e.AppliedRevision == revision && e.Error == "" && !e.Since.IsZero() {
 		return
 	}
 
-	e.Applied = revision
+	e.AppliedRevision = revision
 	e.Error = ""
 	e.Failures = 0
 	e.Since = time.Now()
@@ -74,8 +74,8 @@ func (e *Entry) recordFailure(err error) {
 	e.Failures++
 }
 
-// Publish records that there is a new revision to apply. Callers of Wait are not woken up.
-func (b *Board) Publish(revision uint64) {
+// SetLatestRevision records that there is a new revision to apply. Callers of Wait are not woken up.
+func (b *Board) SetLatestRevision(revision uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
@@ -89,7 +89,7 @@ func (b *Board) Publish(revision uint64) {
 // up.
 func (e *Entry) updateBehindSince(latestRevision uint64) {
 	switch {
-	case e.Applied >= latestRevision:
+	case e.AppliedRevision >= latestRevision:
 		e.BehindSince = time.Time{}
 	case e.BehindSince.IsZero():
 		e.BehindSince = time.Now()
@@ -173,7 +173,7 @@ func (b *Board) Wait(ctx context.Context, done func([]Entry) bool) error {
 // has applied the revision or a later one.
 func ReachedRevision(revision uint64) func([]Entry) bool {
 	return func(entries []Entry) bool {
-		behind := func(e Entry) bool { return e.Applied < revision }
+		behind := func(e Entry) bool { return e.AppliedRevision < revision }
 		return len(entries) > 0 && !slices.ContainsFunc(entries, behind)
 	}
 }
@@ -182,6 +182,6 @@ func ReachedRevision(revision uint64) func([]Entry) bool {
 // with or without success. An entry that only SetNote has created does not count.
 func NodeAttempted(node string) func([]Entry) bool {
 	return func(entries []Entry) bool {
-		return slices.ContainsFunc(entries, func(e Entry) bool { return e.Node == node && e.Seen > 0 })
+		return slices.ContainsFunc(entries, func(e Entry) bool { return e.Node == node && e.AttemptedRevision > 0 })
 	}
 }

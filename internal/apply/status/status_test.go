@@ -29,7 +29,8 @@ func TestBoardSaysWhatWasReachedAndSinceWhen(t *testing.T) {
 		for i, s := range steps {
 			b.Report("node1", "dns", s.revision, s.err)
 			e := b.Entries()[0]
-			got := fmt.Sprintf("applied %d of %d, since %s, %d failures, error %q", e.Applied, e.Seen, e.Since.Sub(start),
+			got := fmt.Sprintf("applied %d of %d, since %s, %d failures, error %q", e.AppliedRevision,
+				e.AttemptedRevision, e.Since.Sub(start),
 				e.Failures, e.Error)
 			if got != s.want {
 				t.Errorf("step %d: %s, want %s", i, got, s.want)
@@ -54,12 +55,12 @@ func TestBoardSaysSinceWhenAComponentIsBehind(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		b.Publish(1)
+		b.SetLatestRevision(1)
 		b.Report("node1", "dns", 1, nil)
 		behind("no")
-		b.Publish(2)
+		b.SetLatestRevision(2)
 		behind("1s")
-		b.Publish(4)
+		b.SetLatestRevision(4)
 		behind("1s")
 		b.Report("node1", "dns", 3, nil)
 		behind("1s")

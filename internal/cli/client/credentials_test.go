@@ -322,7 +322,7 @@ func plannedCluster(t *testing.T) *remote.Cluster {
 
 // showRoutes returns both formats of `show routes`. They have the texts of all Events and conditions of routes.
 func showRoutes(t *testing.T, s *model.Snapshot) string {
-	view, err := show.NewView("routes", show.World{Snapshot: s, Ingress: route.New(s)}, model.ServiceName{})
+	view, err := show.NewView("routes", show.World{Snapshot: s, RoutePlan: route.New(s)}, model.ServiceName{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -26,7 +26,7 @@ type explainFlags struct {
 	strict, listCalls       bool
 	output                  string
 	files                   manifestFlags
-	ignoredFindings         []check.Exception
+	ignoredFindings         []check.IgnoreRule
 	target                  Target
 	probe                   probeFlags
 	text                    textOutput
@@ -95,7 +95,7 @@ func explainCommand(o *Options) *cobra.Command {
 		"exit with code 6 if the answer is not certain or, with --all, if a call of a workload is doubtful")
 	c.Flags().BoolVarP(&e.allNamespaces, "all-namespaces", "A", false, "check all namespaces; implies --all")
 	e.files.addFlags(c)
-	c.Flags().Var(ListValue(&e.ignoredFindings, check.ParseException), "ignore",
+	c.Flags().Var(ListValue(&e.ignoredFindings, check.ParseIgnoreRule), "ignore",
 		"with --all, accept the findings with this `code`: CODE, CODE=NAMESPACE/NAME or CODE=PATH; may be repeated")
 	c.Flags().StringVar(&q.From, "from", "",
 		"source: pod/NAMESPACE/NAME, deploy/NAME, node/NAME, lan, apiserver or an address (default: any pod in the "+

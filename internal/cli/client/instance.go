@@ -122,7 +122,7 @@ func IsRunning(inst instance.Instance) bool {
 // an instance usually runs in a container, and its addresses may be unreachable from outside.
 func (o *Options) printContainerHint(c *cobra.Command, command ...string) {
 	inst, _ := o.Instance() // the caller has already checked this error
-	if cfg, _, err := inst.LoadConfig(); err == nil && cfg.Publish {
+	if cfg, _, err := inst.LoadConfig(); err == nil && cfg.PublishPorts {
 		fmt.Fprintf(c.ErrOrStderr(), "minato: outside a container, such an address may have no route; there, run "+
 			"`kubectl minato %s`\n", strings.Join(command, " "))
 	}

@@ -112,9 +112,9 @@ func (f *migrateIngressFlags) run(c *cobra.Command) error {
 		return cmp.Or(printResult(c.OutOrStdout(), f.output, migration, writeText, 0), err)
 	case err != nil: // print no values, so that a script cannot install them
 		return err
-	case len(migration.OtherValues) > 0:
+	case len(migration.RootsWithOtherValues) > 0:
 		return fmt.Errorf("the manifests have alternatives that need different values: %s; choose one with -k or -f",
-			plural.List(migration.OtherValues, 3))
+			plural.List(migration.RootsWithOtherValues, 3))
 	}
 	return migration.WriteValues(c.OutOrStdout())
 }

@@ -154,7 +154,7 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 	restConfig.QPS = 100
 	restConfig.Burst = 200
 	restConfig.Timeout = 30 * time.Second
-	if m.Client, err = kube.NewCommandClient(restConfig); err != nil {
+	if m.Client, err = kube.NewCLIClient(restConfig); err != nil {
 		return err
 	}
 
@@ -166,7 +166,7 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 		}
 		defer agents.Close()
 
-		m.Agents = agents
+		m.AgentClient = agents
 		m.ProbeHTTP = cutover.NewPortForwardProber(restConfig, m.Client)
 		m.StartProbes = func(ctx context.Context, image string, nodes []string) (cutover.Prober, error) {
 			return verify.Start(ctx, verify.Config{REST: restConfig, Image: image, Nodes: nodes})
@@ -187,7 +187,7 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 
 	cluster.Image = m.installImage
 	report := preflight.Check(cluster)
-	report.Steps.SetInvocation(m.target.Kubeconfig, m.target.Context, m.isPlugin)
+	report.Steps.AddShellSetup(m.target.Kubeconfig, m.target.Context, m.isPlugin)
 	if m.valuesOnly {
 		return m.printValues(out, report.Values, cluster.ReadErrors)
 	}

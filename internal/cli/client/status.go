@@ -34,11 +34,11 @@ func statusCommand(o *Options) *cobra.Command {
 			// In an ordinary cluster, ask minato's pods. Only they support --node.
 			if cluster.shouldQueryPods("node") {
 				query := controlsocket.Query{
-					Node:    node,
-					Output:  output,
-					Watch:   watch,
-					Width:   text.Width,
-					Verbose: text.Verbose,
+					Node:          node,
+					Output:        output,
+					Watch:         watch,
+					TerminalWidth: text.Width,
+					Verbose:       text.Verbose,
 				}
 				return cluster.withCluster(func(in *installed.Cluster) (bool, error) {
 					return in.WriteStatus(c.Context(), query, out)

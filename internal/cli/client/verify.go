@@ -17,7 +17,7 @@ func verifyCommand(o *Options) *cobra.Command {
 	var output string
 	var target Target
 	var showAll bool
-	cfg := verify.Config{DSR: true}
+	cfg := verify.Config{ProbeDSR: true}
 	c := &cobra.Command{
 		Use:   "verify",
 		Short: "Check the Services and the DNS of any cluster with real connections",

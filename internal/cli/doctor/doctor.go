@@ -30,10 +30,10 @@ const (
 
 // Options describes the instance that is to run.
 type Options struct {
-	StateDir    string // need not exist yet
-	RootCommand string // optional: the command that repeats the checks as root
-	APIPort     uint16
-	Running     bool // the instance is running, so its own ports and files are not conflicts
+	StateDir        string // need not exist yet
+	RootCommand     string // optional: the command that repeats the checks as root
+	APIPort         uint16
+	InstanceRunning bool // the instance is running, so its own ports and files are not conflicts
 
 	HostIsNode bool // this machine itself is the node
 }
@@ -60,7 +60,7 @@ var checks = []check{
 	{name: "forwarding", isQuick: true, run: checkIPForwarding},
 	{name: "ranges", run: checkAddressRanges},
 	{name: "firewall", run: checkFirewalls},
-	{name: "saved rules", run: CheckSavedTables},
+	{name: "saved rules", run: CheckSavedNFTables},
 	{name: "port 10250", isQuick: true, run: checkKubeletPort},
 	{name: "port 80", run: checkHTTPPorts},
 	{name: "API port", run: checkAPIPort},

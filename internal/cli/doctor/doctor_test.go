@@ -56,7 +56,7 @@ func healthy() *fake {
 			"containerd-shim-runc-v2": "",
 		},
 		features: []Feature{{Name: "maps"}, {Name: "numgen", Module: "nft_numgen", KernelOption: "NFT_NUMGEN"},
-			{Name: "SCTP", Module: "sctp", KernelOption: "IP_SCTP", Impact: "pods cannot use it"}},
+			{Name: "SCTP", Module: "sctp", KernelOption: "IP_SCTP", ImpactIfMissing: "pods cannot use it"}},
 		links:     []Feature{{Name: "bridge", Module: "bridge", KernelOption: "BRIDGE"}, {Name: "veth"}},
 		listen:    map[string]error{},
 		free:      100 << 30,
@@ -247,7 +247,7 @@ func TestTheRunningInstancesOwnPortIsNoObstacle(t *testing.T) {
 	machine := healthy()
 	machine.listen["tcp 127.0.0.1:6443"] = unix.EADDRINUSE
 	running := want
-	running.Running = true
+	running.InstanceRunning = true
 	if worst := checklist.WorstLevel(Run(t.Context(), machine, running)); worst != OK {
 		t.Error(worst)
 	}
@@ -298,7 +298,7 @@ func TestAMachineThatIsTheNode(t *testing.T) {
 			t.Errorf("%s is used: %s, want %s", port, got, level)
 		}
 		running := node
-		running.Running = true
+		running.InstanceRunning = true
 		if got := checklist.WorstLevel(Run(t.Context(), sys, running)); got != OK {
 			t.Errorf("%s is used while it runs: %s", port, got)
 		}

@@ -18,12 +18,12 @@ import (
 
 // Feature is a kernel feature and the result of probing for it.
 type Feature struct {
-	Name         string
-	Module       string // the kernel module that provides it, if any
-	KernelOption string // the build option for the module, without the prefix CONFIG_
-	Impact       string // the consequence if it is missing; empty if the feature is required
-	Fix          string // advice for a feature that has no module
-	Err          error
+	Name            string
+	Module          string // the kernel module that provides it, if any
+	KernelOption    string // the build option for the module, without the prefix CONFIG_
+	ImpactIfMissing string // the consequence if it is missing; empty if the feature is required
+	Fix             string // advice for a feature that has no module
+	Err             error
 }
 
 func checkServiceFeatures(_ context.Context, s System, _ Options) (Finding, error) {
@@ -42,7 +42,7 @@ func evaluateFeatures(s System, probed []Feature) (Finding, error) {
 		switch {
 		case f.Err == nil:
 			working = append(working, f.Name)
-		case f.Impact != "": // only optional features have an Impact
+		case f.ImpactIfMissing != "": // only optional features have an Impact
 			missingOptional = append(missingOptional, f)
 		case errors.Is(f.Err, unix.EPERM): // without permission, the probe says nothing about the kernel
 			return Finding{}, f.Err
@@ -65,8 +65,8 @@ func evaluateFeatures(s System, probed []Feature) (Finding, error) {
 func describeMissing(missing []Feature) string {
 	var names []string
 	for _, f := range missing {
-		if f.Impact != "" {
-			f.Name += " (" + f.Impact + ")"
+		if f.ImpactIfMissing != "" {
+			f.Name += " (" + f.ImpactIfMissing + ")"
 		}
 		names = append(names, f.Name)
 	}

@@ -174,7 +174,7 @@ func checkMemory(_ context.Context, s System, opts Options) (Finding, error) {
 	}
 
 	switch {
-	case opts.Running:
+	case opts.InstanceRunning:
 		return okFinding("%s free in addition to the running instance", formatBytes(available))
 	case available < minMemoryBytes:
 		return failFinding("stop other processes, or use a machine with more memory", "%s free, but at least %s is needed",

@@ -22,11 +22,17 @@ type module struct {
 	name, kernelOption string
 	chainType          string // "filter" or "nat"
 	testRule           []nfnl.Expr
-	impact             string // see Feature.Impact
+	impact             string // see Feature.ImpactIfMissing
 }
 
 func (m module) toFeature(err error) Feature {
-	return Feature{Name: "module " + m.name, Module: m.name, KernelOption: m.kernelOption, Impact: m.impact, Err: err}
+	return Feature{
+		Name:            "module " + m.name,
+		Module:          m.name,
+		KernelOption:    m.kernelOption,
+		ImpactIfMissing: m.impact,
+		Err:             err,
+	}
 }
 
 var nfTablesModule = module{name: "nf_tables", kernelOption: "NF_TABLES", chainType: "filter"}
@@ -138,7 +144,7 @@ func probeServiceRules(c *nfnl.Conn, families []*rules.Family) (features []Featu
 	}
 
 	// Stop if a required module is missing. Only optional modules have an Impact.
-	if slices.ContainsFunc(features, func(f Feature) bool { return f.Impact == "" }) {
+	if slices.ContainsFunc(features, func(f Feature) bool { return f.ImpactIfMissing == "" }) {
 		return features
 	}
 	if noNumgen {
@@ -158,8 +164,8 @@ func probeTCPResets(c *nfnl.Conn, families []*rules.Family) Feature {
 		reset.InstallTable(b, f.ID)
 	}
 	return Feature{
-		Name:   "TCP resets",
-		Impact: reset.UnavailableImpact,
-		Err:    cmp.Or(c.Commit(b), reset.CheckProbePermissions(netns.NS{})),
+		Name:            "TCP resets",
+		ImpactIfMissing: reset.NoResetsWarning,
+		Err:             cmp.Or(c.Commit(b), reset.CheckProbePermissions(netns.NS{})),
 	}
 }

@@ -85,7 +85,7 @@ func checkFirewalls(_ context.Context, s System, _ Options) (Finding, error) {
 // checkKubeletPort detects another Kubernetes cluster on this machine by its kubelet port, 10250. That works even
 // before the other cluster has written firewall rules.
 func checkKubeletPort(_ context.Context, s System, opts Options) (Finding, error) {
-	if !opts.HostIsNode || opts.Running {
+	if !opts.HostIsNode || opts.InstanceRunning {
 		return okFinding("owned by the cluster's nodes")
 	}
 
@@ -104,7 +104,7 @@ func checkKubeletPort(_ context.Context, s System, opts Options) (Finding, error
 // checkHTTPPorts reports whether ports 80 and 443 are free. A used port is no problem, because Ingresses also work at a
 // load balancer address.
 func checkHTTPPorts(_ context.Context, s System, opts Options) (Finding, error) {
-	if !opts.HostIsNode || opts.Running {
+	if !opts.HostIsNode || opts.InstanceRunning {
 		return okFinding("owned by the cluster's nodes")
 	}
 
@@ -122,7 +122,7 @@ func checkHTTPPorts(_ context.Context, s System, opts Options) (Finding, error) 
 }
 
 func checkAPIPort(_ context.Context, s System, opts Options) (Finding, error) {
-	if opts.Running {
+	if opts.InstanceRunning {
 		return okFinding("%d, used by the running instance", opts.APIPort)
 	}
 

@@ -48,11 +48,11 @@ func (h Host) ProbeServiceFeatures() []Feature {
 		defer c.Close()
 
 		return append(probeServiceRules(c, families), Feature{
-			Name:         "SCTP",
-			Module:       "sctp",
-			KernelOption: "IP_SCTP",
-			Impact:       "pods cannot use it",
-			Err:          probeSocket(unix.AF_INET, unix.SOCK_STREAM, unix.IPPROTO_SCTP),
+			Name:            "SCTP",
+			Module:          "sctp",
+			KernelOption:    "IP_SCTP",
+			ImpactIfMissing: "pods cannot use it",
+			Err:             probeSocket(unix.AF_INET, unix.SOCK_STREAM, unix.IPPROTO_SCTP),
 		})
 	})
 }
@@ -102,11 +102,11 @@ func (h Host) ProbeNodeFeatures() []Feature {
 				Err:          probeSocket(unix.AF_PACKET, unix.SOCK_DGRAM, 0),
 			},
 			Feature{
-				Name:         "overlayfs",
-				Module:       "overlay",
-				KernelOption: "OVERLAY_FS",
-				Err:          probeFilesystem("overlay"),
-				Impact:       "each container gets a slow copy of its image",
+				Name:            "overlayfs",
+				Module:          "overlay",
+				KernelOption:    "OVERLAY_FS",
+				Err:             probeFilesystem("overlay"),
+				ImpactIfMissing: "each container gets a slow copy of its image",
 			})
 	})
 }

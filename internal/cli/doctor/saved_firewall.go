@@ -22,9 +22,9 @@ var (
 const SaveFirewallCommand = `nft list ruleset | sed -E '/^table ip6? minato(-.*)? \{/,/^\}/d' | ` +
 	`sed -E '/chain MINATO-/,/^\t\}/d; /jump MINATO-|comment "minato /d'`
 
-// CheckSavedTables warns if the nftables files that are loaded at boot, or the files that they include, contain copies
-// of minato's tables.
-func CheckSavedTables(_ context.Context, s System, _ Options) (Finding, error) {
+// CheckSavedNFTables warns if the nftables files that are loaded at boot, or the files that they include, contain
+// copies of minato's tables.
+func CheckSavedNFTables(_ context.Context, s System, _ Options) (Finding, error) {
 	const maxFiles = 1000
 	var problems []string
 	files := []string{"/etc/nftables.conf", "/etc/sysconfig/nftables.conf", "/etc/nftables.nft"}

@@ -63,10 +63,11 @@ type Config struct {
 	// Seed is optional, and can write objects directly to etcd before the API starts. Their keys have the form
 	// prefix/GROUP/RESOURCE/NAME.
 	Seed func(ctx context.Context, kv clientv3.KV, prefix string) error
-	// PolicyWarning returns the warning for a client that writes a NetworkPolicy; empty if there is none.
-	PolicyWarning func() string
-	// Services dials a Service for minato's services/connect subresource. If it is nil, that subresource is not served.
-	Services tunnel.ServiceDialer
+	// NetworkPolicyWarning returns the warning for a client that writes a NetworkPolicy; empty if there is none.
+	NetworkPolicyWarning func() string
+	// ServiceDialer dials a Service for minato's services/connect subresource. If it is nil, that subresource is not
+	// served.
+	ServiceDialer tunnel.ServiceDialer
 	// InstanceHandler serves the paths below controlsocket.APIPath, for accounts that RBAC allows.
 	InstanceHandler http.Handler
 }

@@ -154,8 +154,8 @@ func (c *coreGroupBuilder) addServices(ctx context.Context, pod podstore.PodStor
 	c.resources["services"] = svc
 	c.resources["services/status"] = status
 	c.resources["services/proxy"] = proxy
-	if c.cfg.Services != nil {
-		c.resources[tunnel.Subresource] = connectREST{ctx, &tunnel.Server{Services: c.cfg.Services}}
+	if c.cfg.ServiceDialer != nil {
+		c.resources[tunnel.Subresource] = connectREST{ctx, &tunnel.Server{Services: c.cfg.ServiceDialer}}
 	}
 	return nil
 }

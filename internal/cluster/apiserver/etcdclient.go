@@ -35,7 +35,7 @@ func (b storageBackend) newClient(cfg *storagebackend.ConfigForResource, prefix 
 		return ok && user.GetName() == "system:node:"+node && folder == leases+"/"+corev1.NamespaceNodeLease+"/"
 	}
 
-	mirror, err := b.store.NewMirror(context.Background(), leases+"/", isHeartbeat)
+	mirror, err := b.store.NewHeartbeatMirror(context.Background(), leases+"/", isHeartbeat)
 	if err != nil {
 		return nil, nil, nil, err
 	}

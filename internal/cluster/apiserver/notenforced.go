@@ -43,7 +43,7 @@ const notEnforcedPlugin = "NotEnforced"
 
 func (s *Server) registerNotEnforced(plugins *admission.Plugins) {
 	plugins.Register(notEnforcedPlugin, func(io.Reader) (admission.Interface, error) {
-		return notEnforcedWarner{admission.NewHandler(admission.Create, admission.Update), s.cfg.PolicyWarning}, nil
+		return notEnforcedWarner{admission.NewHandler(admission.Create, admission.Update), s.cfg.NetworkPolicyWarning}, nil
 	})
 }
 

@@ -25,7 +25,7 @@ var embeddedPlugin embed.FS
 // the path of the control socket.
 //
 // Without an embedded plugin, Install creates symlinks to the running binary in binDir. That binary's main function
-// must then call plugin.Main if plugin.IsInvocation(os.Args[0]).
+// must then call plugin.Main if plugin.IsPluginName(os.Args[0]).
 func Install(binDir, confDir, network, socket string) error {
 	for _, dir := range []string{binDir, confDir} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {

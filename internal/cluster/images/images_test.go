@@ -208,7 +208,7 @@ func TestLoadSaysWhatIsWrong(t *testing.T) {
 	for _, c := range []struct {
 		file string
 		want error
-	}{{text, ErrNotAnArchive}, {unnamed, ErrNoName}, {"/nonexistent", os.ErrNotExist}} {
+	}{{text, ErrNotAnArchive}, {unnamed, ErrUnnamedImage}, {"/nonexistent", os.ErrNotExist}} {
 		if _, err := open(t).Load(t.Context(), c.file); !errors.Is(err, c.want) {
 			t.Errorf("Load(%s) = %v, want %v", c.file, err, c.want)
 		}

@@ -23,8 +23,8 @@ const nameAnnotation = "io.containerd.image.name"
 // ErrNotAnArchive indicates that a file is neither a `docker save` archive nor a tar of an OCI layout.
 var ErrNotAnArchive = errors.New("not an image archive; make one with `docker save NAME:TAG -o FILE.tar`")
 
-// ErrNoName indicates that an image in an archive has no name by which pods could refer to it.
-var ErrNoName = errors.New(
+// ErrUnnamedImage indicates that an image in an archive has no name by which pods could refer to it.
+var ErrUnnamedImage = errors.New(
 	"the archive does not name its image; save the image by name and not by ID: `docker save NAME:TAG`")
 
 // Load adds the images in an archive to the store, replacing any with the same names, and returns them. The archive
@@ -73,7 +73,7 @@ func (s *Store) loadDocker(ctx context.Context, open tarball.Opener, manifest ta
 	err error) {
 	for _, entry := range manifest {
 		if len(entry.RepoTags) == 0 {
-			return loaded, ErrNoName
+			return loaded, ErrUnnamedImage
 		}
 
 		for _, repoTag := range entry.RepoTags {
@@ -169,7 +169,7 @@ func (s *Store) loadOCI(ctx context.Context, file string) (loaded []Image, err e
 			ref = desc.Annotations[refAnnotation]
 		}
 		if ref == "" {
-			return loaded, ErrNoName
+			return loaded, ErrUnnamedImage
 		}
 		if err := s.checkBlobsPresent(desc); err != nil {
 			return loaded, fmt.Errorf("%s: %w", ref, err)
@@ -183,7 +183,7 @@ func (s *Store) loadOCI(ctx context.Context, file string) (loaded []Image, err e
 	}
 
 	if len(loaded) == 0 {
-		return nil, ErrNoName
+		return nil, ErrUnnamedImage
 	}
 	return loaded, nil
 }

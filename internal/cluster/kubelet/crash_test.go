@@ -88,7 +88,7 @@ func TestADeathAtAnyMomentChangesNothing(t *testing.T) {
 			if boundaries < 20 {
 				t.Fatalf("only %d boundaries", boundaries)
 			}
-			for at := 1; at <= boundaries; at += testenv.Stride() {
+			for at := 1; at <= boundaries; at += testenv.InterruptionStride() {
 				t.Run(fmt.Sprint("boundary ", at), func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) { l.run(t, at) })
 				})

@@ -96,9 +96,9 @@ type Config struct {
 
 	Evictor *Evictor // optional: without it, no pod is evicted for its disk usage
 
-	// OnStartCheck, optional, is called every few seconds. It gets an error if the node cannot start any pod, and nil
+	// OnPodStartCheck, optional, is called every few seconds. It gets an error if the node cannot start any pod, and nil
 	// otherwise.
-	OnStartCheck func(error)
+	OnPodStartCheck func(error)
 	// RuntimeDirs and RuntimeBinaries, optional, are the directories and binaries that the runtime needs to start any pod.
 	RuntimeDirs, RuntimeBinaries []string
 

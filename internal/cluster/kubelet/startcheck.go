@@ -66,9 +66,9 @@ func (c *nodeStartCheck) check(ctx context.Context) error {
 	return nil
 }
 
-// runStartChecks periodically passes the result of a nodeStartCheck to Config.OnStartCheck, until ctx is done.
+// runStartChecks periodically passes the result of a nodeStartCheck to Config.OnPodStartCheck, until ctx is done.
 func (k *Kubelet) runStartChecks(ctx context.Context) {
-	if k.cfg.OnStartCheck == nil {
+	if k.cfg.OnPodStartCheck == nil {
 		return
 	}
 
@@ -90,7 +90,7 @@ func (k *Kubelet) runStartChecks(ctx context.Context) {
 			k.cfg.Log.Error("no pod can start", "error", err)
 		}
 		broken = err != nil
-		k.cfg.OnStartCheck(err)
+		k.cfg.OnPodStartCheck(err)
 
 		_ = wake.Sleep(ctx, startCheckInterval)
 	}

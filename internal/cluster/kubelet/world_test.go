@@ -42,7 +42,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if plugin.IsInvocation(os.Args[0]) {
+	if plugin.IsPluginName(os.Args[0]) {
 		os.Exit(plugin.Main(os.Args[0], os.Getenv, os.Stdin, os.Stdout))
 	}
 	containerdtest.Main(m)

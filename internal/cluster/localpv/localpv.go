@@ -149,8 +149,9 @@ func createVolumeDir(path string) error {
 	return errors.Join(os.MkdirAll(path, 0o700), os.Chmod(path, 0o777))
 }
 
-// CreateMissing creates the named volume directories that do not exist yet, and returns the names of the new ones.
-func (d Dir) CreateMissing(names []string) (created []string, err error) {
+// CreateMissingVolumes creates the named volume directories that do not exist yet, and returns the names of the new
+// ones.
+func (d Dir) CreateMissingVolumes(names []string) (created []string, err error) {
 	for _, name := range names {
 		path := filepath.Join(string(d), filepath.Base(name))
 		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {

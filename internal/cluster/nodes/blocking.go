@@ -54,12 +54,12 @@ func (h *host) requiredFlows(b boundary) (flows []requiredFlow, err error) {
 	}
 	if len(b.hostPorts) > 0 && b.Family == h.boundaries[0].Family { // the API listens only on the primary IP family
 		add(PodsToHost, "pods do not reach the API", ruleeval.Packet{
-			Hook:       nfnl.Input,
-			In:         clusterLink,
-			Src:        clusterRange,
-			Dst:        singleIPPrefix(apiAddr),
-			Port:       b.hostPorts[0],
-			Translated: b.hostNode != nil,
+			Hook:   nfnl.Input,
+			In:     clusterLink,
+			Src:    clusterRange,
+			Dst:    singleIPPrefix(apiAddr),
+			Port:   b.hostPorts[0],
+			IsDNAT: b.hostNode != nil,
 		})
 	}
 
@@ -109,19 +109,19 @@ func (h *host) requiredFlows(b boundary) (flows []requiredFlow, err error) {
 
 	for _, dns := range b.hostNode.dnsAddrs {
 		add(PodsToDNS, "pods do not reach the cluster's DNS", ruleeval.Packet{
-			Hook:       nfnl.Input,
-			In:         clusterLink,
-			Src:        clusterRange,
-			Dst:        singleIPPrefix(dns),
-			Protocol:   unix.IPPROTO_UDP,
-			Translated: true,
+			Hook:     nfnl.Input,
+			In:       clusterLink,
+			Src:      clusterRange,
+			Dst:      singleIPPrefix(dns),
+			Protocol: unix.IPPROTO_UDP,
+			IsDNAT:   true,
 		})
 	}
 
 	lan, err := h.linkByAddr(apiAddr)
 	if lan != nil {
 		add(LANToServices, "other machines do not reach Services",
-			ruleeval.Packet{Hook: nfnl.Forward, In: toEvalLink(lan), Out: clusterLink, Dst: clusterRange, Translated: true})
+			ruleeval.Packet{Hook: nfnl.Forward, In: toEvalLink(lan), Out: clusterLink, Dst: clusterRange, IsDNAT: true})
 	}
 	return flows, err
 }
@@ -181,7 +181,7 @@ func (h *host) forEachBlockingChain(visit func(boundary, nfnl.Chain, HostProblem
 			if err != nil {
 				return err
 			}
-			if problem.Broken {
+			if problem.IsError {
 				visit(b, ch, problem)
 			}
 		}
@@ -234,7 +234,7 @@ func (h *host) checkChain(b boundary, ch nfnl.Chain, flows []requiredFlow) (prob
 				continue
 			}
 
-			droppedAt, err := ruleeval.NewEvaluator(h.nft, b.nftFamily(), ch, p).DropsAt(ch)
+			droppedAt, err := ruleeval.NewEvaluator(h.nft, b.nftFamily(), ch, p).FindDroppingRule(ch)
 			if err != nil {
 				return HostProblem{}, err
 			}
@@ -246,8 +246,8 @@ func (h *host) checkChain(b boundary, ch nfnl.Chain, flows []requiredFlow) (prob
 		}
 	}
 
-	problem.Broken = problem.BlockedPaths != 0
-	if problem.Broken {
+	problem.IsError = problem.BlockedPaths != 0
+	if problem.IsError {
 		problem.Text = formatBlockedMessage(place, ch, strings.Join(problems, ", and "), persistenceAdvice(ch),
 			b.fixCommands(ch, problem.BlockedPaths))
 	}

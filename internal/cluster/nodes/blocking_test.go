@@ -65,14 +65,14 @@ func TestFirewallsAreNamedIfTheyDrop(t *testing.T) {
 					netnstest.Run(t, w.Host, "sh", "-ec", change)
 					n.reconciler.lastLegacyCheck = legacyIPTablesCheck{}
 					n.reconcile(t.Context(), allChanged)
-					return n.Findings()
+					return n.HostProblems()
 				}
 				found := look(tt.change)
 				if tt.named != "" {
 					if _, err := netnstest.EchoWithShortTimeout(p.NS, "tcp", s.Addr.String()); err == nil {
 						t.Error("the pod gets out")
 					}
-					if len(found) != 1 || !found[0].Broken || found[0].BlockedPaths&PodsToOutside == 0 ||
+					if len(found) != 1 || !found[0].IsError || found[0].BlockedPaths&PodsToOutside == 0 ||
 						!strings.Contains(found[0].Text, tt.named) {
 						t.Fatalf("got %+v", found)
 					}
@@ -95,8 +95,8 @@ func TestAnOfflineLaptopHasNoFindings(t *testing.T) {
 	w := netnstest.New(t)
 	n := up(t, config(t, w, 1))
 	netnstest.Run(t, w.Host, "sh", "-ec", "ip link set wan0 down; "+wall("policy drop"))
-	if n.Reconcile(t.Context()); len(n.Findings()) > 0 {
-		t.Errorf("got %+v", n.Findings())
+	if n.Reconcile(t.Context()); len(n.HostProblems()) > 0 {
+		t.Errorf("got %+v", n.HostProblems())
 	}
 }
 
@@ -136,7 +136,10 @@ func TestKeepRepairsIPv6(t *testing.T) {
 		})
 	}
 	netnstest.Run(t, w.Host, "nft", "table ip6 six { chain wall { type filter hook forward priority 0; drop; }; }")
-	await(t, "a finding", func() bool { f := n.Findings(); return len(f) == 1 && strings.Contains(f[0].Text, "ip6 six") })
+	await(t, "a finding", func() bool {
+		f := n.HostProblems()
+		return len(f) == 1 && strings.Contains(f[0].Text, "ip6 six")
+	})
 }
 
 func TestTheDeadLinkOfAHostNodeIsNamed(t *testing.T) {
@@ -146,8 +149,8 @@ func TestTheDeadLinkOfAHostNodeIsNamed(t *testing.T) {
 	expect := func(text string) {
 		t.Helper()
 		await(t, text, func() bool {
-			f := n.Findings()
-			return text == "" && len(f) == 0 || text != "" && len(f) == 1 && f[0].Broken && strings.Contains(f[0].Text, text)
+			f := n.HostProblems()
+			return text == "" && len(f) == 0 || text != "" && len(f) == 1 && f[0].IsError && strings.Contains(f[0].Text, text)
 		})
 	}
 	netnstest.Run(t, w.Internet, "ip", "link", "set", netnstest.InternetLink, "down")
@@ -181,7 +184,7 @@ func TestTheWayFromAPodOfTheHostToTheAPIIsTried(t *testing.T) {
 		t.Fatalf("got %+v from %s", f, n.reconciler.prober.lastGoodPodNetns)
 	}
 	netnstest.Run(t, w.Host, "iptables", "-t", "raw", "-A", "PREROUTING", "-p", "tcp", "--dport", "6443", "-j", "DROP")
-	if f := try(); len(f) != 1 || !f[0].Broken || f[0].BlockedPaths != PodsToHost {
+	if f := try(); len(f) != 1 || !f[0].IsError || f[0].BlockedPaths != PodsToHost {
 		t.Errorf("got %+v", f)
 	}
 	n.config.PolicyDenies = func(pod netip.Addr, to netip.AddrPort) bool {
@@ -241,15 +244,15 @@ func TestChainsBetweenTheHostAndItsPodsAreNamedAndCured(t *testing.T) {
 				t.Error("the way is open")
 			}
 			n.reconcile(t.Context(), allChanged)
-			found := n.Findings()
-			if len(found) != 1 || !found[0].Broken || !strings.Contains(found[0].Text, tt.named) {
+			found := n.HostProblems()
+			if len(found) != 1 || !found[0].IsError || !strings.Contains(found[0].Text, tt.named) {
 				t.Fatalf("got %+v", found)
 			}
 			_, cure, _ := strings.Cut(found[0].Text, "run: ")
 			netnstest.Run(t, w.Host, "sh", "-ec", cure)
 			netnstest.MustEcho(t, w.Host, "tcp", to)
-			if n.reconcile(t.Context(), allChanged); len(n.Findings()) > 0 {
-				t.Errorf("after the cure: %+v", n.Findings())
+			if n.reconcile(t.Context(), allChanged); len(n.HostProblems()) > 0 {
+				t.Errorf("after the cure: %+v", n.HostProblems())
 			}
 		})
 	}

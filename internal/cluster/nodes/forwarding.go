@@ -108,7 +108,7 @@ func (f forwarding) originalSysctls(ipv6 bool) (before []sysctlChange, err error
 func forwardingSysctls(boundaries []boundary, before []sysctlChange) (sysctls []sysctl) {
 	for _, s := range before {
 		if path.Base(s.Name) == "accept_ra" {
-			sysctls = append(sysctls, sysctl{s.Name, s.Ours, false})
+			sysctls = append(sysctls, sysctl{s.Name, s.AppliedValue, false})
 		}
 	}
 	for _, b := range boundaries {
@@ -149,7 +149,7 @@ func snapshotForwardingSysctls(ipv6 bool, ownLink string) ([]sysctlChange, error
 	// record adds a link's sysctl unless it equals skipValue. ours is the value that minato will set, if any.
 	record := func(link, name, skipValue, ours string) {
 		if v, err := readSysctl(conf + link + "/" + name); err == nil && v != skipValue {
-			before = append(before, sysctlChange{Name: conf + link + "/" + name, Before: v, Ours: ours})
+			before = append(before, sysctlChange{Name: conf + link + "/" + name, Before: v, AppliedValue: ours})
 		}
 	}
 	if !ipv6 {
@@ -255,7 +255,7 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 func restoreSysctls(changes []sysctlChange) error {
 	for _, s := range changes {
 		now, err := readSysctl(s.Name)
-		changedSince := s.Ours != "" && now != s.Ours
+		changedSince := s.AppliedValue != "" && now != s.AppliedValue
 		switch {
 		case errors.Is(err, fs.ErrNotExist): // the link is gone
 			continue

@@ -77,7 +77,7 @@ func (h *host) setConntrack(j *journal) error {
 				return fmt.Errorf("read sysctl %s: %w", s.name, err)
 			}
 			if err == nil && now != s.value {
-				before = append(before, sysctlChange{Name: s.name, Before: now, Ours: s.value})
+				before = append(before, sysctlChange{Name: s.name, Before: now, AppliedValue: s.value})
 			}
 		}
 		return nil

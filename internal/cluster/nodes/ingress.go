@@ -94,16 +94,16 @@ func (in IngressExposure) checkChain(
 		}
 
 		e := ruleeval.NewEvaluator(conn, b.nftFamily(), ch, p)
-		droppedAt, err := e.DropsAt(ch)
+		droppedAt, err := e.FindDroppingRule(ch)
 		if droppedAt != "" {
 			place = droppedAt
-			visited = e.Visited()
+			visited = e.VisitedChains()
 			names = append(names, fmt.Sprintf("%d/tcp", port))
 			traffic = append(traffic, trafficMatch{tcpPort: port})
 			// The port is blocked. Check again with DNAT, which is how connections to the LoadBalancer IP arrive.
-			p.Translated = in.HasLoadBalancer
-			if p.Translated {
-				droppedAt, err = ruleeval.NewEvaluator(conn, b.nftFamily(), ch, p).DropsAt(ch)
+			p.IsDNAT = in.HasLoadBalancer
+			if p.IsDNAT {
+				droppedAt, err = ruleeval.NewEvaluator(conn, b.nftFamily(), ch, p).FindDroppingRule(ch)
 			}
 		}
 
@@ -119,7 +119,7 @@ func (in IngressExposure) checkChain(
 
 	advice, fix := openPortsCommands(b, ch, visited, names, traffic)
 	problem := "other machines do not reach Ingresses at port " + strings.Join(names, " and ") + " of this machine"
-	return HostProblem{Broken: allDropped, Text: formatBlockedMessage(place, ch, problem, advice, fix)}, nil
+	return HostProblem{IsError: allDropped, Text: formatBlockedMessage(place, ch, problem, advice, fix)}, nil
 }
 
 // openPortsCommands returns the commands that open the ports in names, such as "80/tcp", and advice on making that

@@ -37,13 +37,13 @@ func TestABlockedIngressPortIsNamedWithItsCure(t *testing.T) {
 			w := netnstest.New(t)
 			n := up(t, hostConfig(t, w))
 			netnstest.Run(t, w.Host, "sh", "-ec", tt.rules)
-			if n.Reconcile(t.Context()); len(n.Findings()) > 0 {
-				t.Fatalf("without an Ingress: %+v", n.Findings())
+			if n.Reconcile(t.Context()); len(n.HostProblems()) > 0 {
+				t.Fatalf("without an Ingress: %+v", n.HostProblems())
 			}
 			n.WatchIngress(func() IngressExposure { return IngressExposure{[2]uint16{80, 443}, tt.balanced} })
 			n.reconcile(t.Context(), intervalElapsed)
-			found := n.Findings()
-			if len(found) != 1 || found[0].Broken != tt.broken || !strings.Contains(found[0].Text, "run: "+tt.cure) {
+			found := n.HostProblems()
+			if len(found) != 1 || found[0].IsError != tt.broken || !strings.Contains(found[0].Text, "run: "+tt.cure) {
 				t.Fatalf("got %+v", found)
 			}
 			if tt.rules != own && tt.rules != closed {
@@ -53,8 +53,8 @@ func TestABlockedIngressPortIsNamedWithItsCure(t *testing.T) {
 			netnstest.Run(t, w.Host, "sh", "-ec", cure)
 			s := netnstest.ServeTCP(t, w.Host, "proxy", netnstest.HostAddr+":443")
 			netnstest.MustEcho(t, w.Internet, "tcp", s.Addr.String())
-			if n.Reconcile(t.Context()); len(n.Findings()) > 0 {
-				t.Errorf("after the cure: %+v", n.Findings())
+			if n.Reconcile(t.Context()); len(n.HostProblems()) > 0 {
+				t.Errorf("after the cure: %+v", n.HostProblems())
 			}
 		})
 	}

@@ -166,7 +166,7 @@ func (l iptablesLegacy) findBlockingRule(b boundary, chain string, rules []strin
 		if match == "" || match+"-j ACCEPT" == cluster[0].iptablesSyntax() {
 			fix := joinCommands(cluster, l.command()+" -I "+chain+" ", trafficMatch.iptablesSyntax)
 			return []HostProblem{{
-				Broken:       true,
+				IsError:      true,
 				BlockedPaths: paths,
 				Text: fmt.Sprintf("the rule `%s` of %s drops packets, so %s; "+
 					"change that, or run: %s", r, l.command(), problem, fix),

@@ -19,7 +19,7 @@ import (
 //
 // A reboot undoes all recorded changes, so a journal from before the last boot is ignored.
 type journal struct {
-	Boot    string         `json:"boot"`
+	BootID  string         `json:"boot"`
 	Netns   []string       `json:"netns"`   // paths of namespaces
 	Sysctls []sysctlChange `json:"sysctls"` // in the order in which to restore them
 	// GuestLinks names the bridges, bridge ports and tunnels that existed before minato turned forwarding on.
@@ -35,7 +35,8 @@ type journal struct {
 type sysctlChange struct {
 	Name   string `json:"name"`
 	Before string `json:"before"`
-	Ours   string `json:"ours,omitempty"` // the value that minato set; empty if the kernel changes it as a side effect
+	// the value that minato set; empty if the kernel changes it as a side effect
+	AppliedValue string `json:"ours,omitempty"`
 }
 
 func openJournal(stateDir string) (*journal, error) {
@@ -54,8 +55,8 @@ func openJournal(stateDir string) (*journal, error) {
 		return nil, fmt.Errorf("read network journal %s: %w", j.path, err)
 	}
 	// A reboot has undone everything in an older journal, so start with an empty one.
-	if j.Boot != now {
-		j = &journal{Boot: now, path: j.path}
+	if j.BootID != now {
+		j = &journal{BootID: now, path: j.path}
 	}
 	return j, nil
 }

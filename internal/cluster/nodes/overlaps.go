@@ -26,7 +26,7 @@ func (n *Network) FindOverlaps(context.Context) ([]HostProblem, error) {
 		for _, a := range node.Addrs {
 			if routes, err := n.host.RouteGet(a.AsSlice()); err != nil || routes[0].LinkIndex != link.Attrs().Index {
 				return append(found, HostProblem{
-					Broken:       true,
+					IsError:      true,
 					BlockedPaths: HostToNodes | PodsToHost | PodsToOutside,
 					Text: fmt.Sprintf(
 						"a route or policy rule keeps packets for node %s away from link %s; find it with "+
@@ -54,7 +54,7 @@ func findOverlaps(host *nsHandle, c Config, added ...netip.Prefix) (found []Host
 	for _, u := range uses {
 		if c.usesHostNode() && u.isAddress && prefixesContain(c.Nodes[0].PodCIDRs, u.prefix.Addr()) {
 			found = append(found, HostProblem{
-				Broken: true,
+				IsError: true,
 				Text: fmt.Sprintf("pods get their addresses from the network of "+
 					"%s, and hide the machines that have them; change that network, or choose another --pod-cidr after "+
 					"`minato delete`, which deletes the cluster's data", u.description),

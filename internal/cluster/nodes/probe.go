@@ -128,7 +128,7 @@ func (p *prober) recordResult(path TrafficPath, err error, problem string, cause
 	p.failures[path]++
 	if p.failures[path] >= probeFailureThreshold {
 		p.problems = append(p.problems, HostProblem{
-			Broken:       true,
+			IsError:      true,
 			BlockedPaths: path,
 			causeUnknown: true,
 			Text:         problem + "; " + cause(),

@@ -42,7 +42,7 @@ func (h *host) findDownLinks(context.Context) (found []HostProblem, err error) {
 		}
 
 		f := HostProblem{
-			Broken:       true,
+			IsError:      true,
 			BlockedPaths: LANToServices,
 			Text: fmt.Sprintf(
 				"link %s %s, so other machines do not reach Services; %s", link.Attrs().Name, state, fix),

@@ -57,7 +57,7 @@ func asStepFunc(repair func() error) func(context.Context) ([]HostProblem, error
 // HostProblem is a problem with the host's network that only the user can fix.
 type HostProblem struct {
 	Text         string      // the cause, and then the fix
-	Broken       bool        // true for an error, false for a warning
+	IsError      bool        // true for an error, false for a warning
 	BlockedPaths TrafficPath // the affected traffic, if known
 	causeUnknown bool        // if set, omit this problem when another one explains the same path
 }
@@ -118,7 +118,7 @@ func (n *Network) Run(ctx context.Context, report func([]HostProblem)) error {
 	for changed := allChanged; ; {
 		began := time.Now()
 		n.reconcile(ctx, changed)
-		if now := n.Findings(); !slices.Equal(now, reported) {
+		if now := n.HostProblems(); !slices.Equal(now, reported) {
 			report(now)
 			reported = now
 		}
@@ -145,8 +145,8 @@ func (n *Network) Reconcile(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Findings returns the problems that the last reconcile found on the host.
-func (n *Network) Findings() []HostProblem {
+// HostProblems returns the problems that the last reconcile found on the host.
+func (n *Network) HostProblems() []HostProblem {
 	n.reconciler.findingsMu.Lock()
 	defer n.reconciler.findingsMu.Unlock()
 	return slices.Clone(n.reconciler.findings)
@@ -214,7 +214,7 @@ func (r *stepResult) runStep(ctx context.Context, s reconcileStep) {
 	} else {
 		r.consecutiveFailures++
 		if r.consecutiveFailures > tolerated {
-			r.findings = append(findings, HostProblem{Text: fmt.Sprintf("cannot repair %s: %v", s.subject, err), Broken: true})
+			r.findings = append(findings, HostProblem{Text: fmt.Sprintf("cannot repair %s: %v", s.subject, err), IsError: true})
 		}
 	}
 }

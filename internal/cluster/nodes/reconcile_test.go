@@ -83,8 +83,8 @@ func TestTheRoutesToTheNodesComeBackAsTheKernelMadeThem(t *testing.T) {
 	ip("flush")
 	for range 2 {
 		n.reconcile(t.Context(), routesChanged)
-		if got := ip("show"); got != want || strings.Count(got, "\n") != 2 || len(n.Findings()) > 0 {
-			t.Fatalf("the routes are\n%swant\n%sfindings: %v", got, want, n.Findings())
+		if got := ip("show"); got != want || strings.Count(got, "\n") != 2 || len(n.HostProblems()) > 0 {
+			t.Fatalf("the routes are\n%swant\n%sfindings: %v", got, want, n.HostProblems())
 		}
 	}
 }
@@ -161,14 +161,14 @@ func TestAChainThatIsNotOursIsNamedUntilItsCureIsRun(t *testing.T) {
 			keep(t, n)
 			netnstest.Run(t, w.Host, "nft", "add table inet mine; add chain inet mine wall { type filter hook "+hook+
 				" priority 0; policy drop; ct state established,related accept; iifname eth9 accept; }")
-			await(t, "a finding", func() bool { return len(n.Findings()) > 0 })
-			f := n.Findings()[0]
-			if !f.Broken || f.BlockedPaths&way == 0 || !strings.Contains(f.Text, "chain wall of the nftables table inet mine") {
+			await(t, "a finding", func() bool { return len(n.HostProblems()) > 0 })
+			f := n.HostProblems()[0]
+			if !f.IsError || f.BlockedPaths&way == 0 || !strings.Contains(f.Text, "chain wall of the nftables table inet mine") {
 				t.Fatalf("got %+v", f)
 			}
 			_, cure, _ := strings.Cut(f.Text, "run: ")
 			netnstest.Run(t, w.Host, "sh", "-ec", cure)
-			await(t, "no finding", func() bool { return len(n.Findings()) == 0 })
+			await(t, "no finding", func() bool { return len(n.HostProblems()) == 0 })
 		})
 	}
 }

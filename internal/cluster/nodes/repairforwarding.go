@@ -109,7 +109,7 @@ func (h *host) repairUplinkForwarding(name string) (found []HostProblem, err err
 	}
 
 	return []HostProblem{{
-		Broken:       true,
+		IsError:      true,
 		BlockedPaths: PodsToOutside | LANToServices,
 		Text: fmt.Sprintf(
 			"forwarding is off for link %s, so pods get no answers from the outside; run: sysctl %s=1", name,

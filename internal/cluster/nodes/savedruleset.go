@@ -49,7 +49,7 @@ const maxCommentLen = 128
 // value). It omits changes that exceed maxCommentLen; the first one, the forwarding switch, always fits.
 func encodeSysctls(before []sysctlChange) (comment string) {
 	for _, s := range before {
-		next := strings.TrimSpace(comment + " " + s.Name + ":" + s.Before + ":" + s.Ours)
+		next := strings.TrimSpace(comment + " " + s.Name + ":" + s.Before + ":" + s.AppliedValue)
 		if len(next) <= maxCommentLen && !strings.Contains(next, `"`) {
 			comment = next
 		}

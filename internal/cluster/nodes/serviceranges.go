@@ -211,9 +211,9 @@ func (n *Network) repairRangeFilter(context.Context) (found []HostProblem, err e
 	return found, nil
 }
 
-// HostRejects reports whether the host's filter rejects connections from the host to a. The filter applies unless the
-// user has added a route that sends a to a node.
-func (n *Network) HostRejects(a netip.Addr) bool {
+// HostRejectsConnectionsTo reports whether the host's filter rejects connections from the host to a. The filter applies
+// unless the user has added a route that sends a to a node.
+func (n *Network) HostRejectsConnectionsTo(a netip.Addr) bool {
 	n.reconciler.mu.Lock()
 	defer n.reconciler.mu.Unlock()
 

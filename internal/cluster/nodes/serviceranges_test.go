@@ -37,7 +37,7 @@ func expectSilence(t *testing.T, from netns.NS, address string) {
 }
 
 func hasFinding(n *Network, text string) bool {
-	return slices.ContainsFunc(n.Findings(), func(f HostProblem) bool { return strings.Contains(f.Text, text) })
+	return slices.ContainsFunc(n.HostProblems(), func(f HostProblem) bool { return strings.Contains(f.Text, text) })
 }
 
 func TestTheHostReachesEveryAddressThatTheClusterDoesNotHave(t *testing.T) {
@@ -60,12 +60,12 @@ func TestTheHostReachesEveryAddressThatTheClusterDoesNotHave(t *testing.T) {
 		n.SetServiceRanges(t.Context(), nil, []netip.Addr{a})
 		netnstest.MustEcho(t, w.Host, "tcp", server)
 		if !hasFinding(n, "default/web has the ClusterIP "+addr+", which is also a DNS server") {
-			t.Errorf("got %v", n.Findings())
+			t.Errorf("got %v", n.HostProblems())
 		}
 		n.UpdateClusterIPs([]netip.Addr{a}, nil)
 		n.SetServiceRanges(t.Context(), nil, nil)
 		netnstest.MustEcho(t, w.Host, "tcp", server)
-		if f := n.Findings(); len(f) > 0 {
+		if f := n.HostProblems(); len(f) > 0 {
 			t.Errorf("without the Service: got %v", f)
 		}
 	}
@@ -114,7 +114,7 @@ func TestAHostNodeKeepsALANInsideItsRanges(t *testing.T) {
 		netnstest.Run(t, w.Internet, "ip", "route", "add", p.addr.String(), "via", own)
 		expectSilence(t, w.Internet, netnstest.ServeTCP(t, p.NS, "pod", p.addr.String()+":0").Addr.String())
 		if shared := lan.network == "10.244.1."; hasFinding(n, "pods get their addresses from") != shared {
-			t.Errorf("%v: got %v", lan, n.Findings())
+			t.Errorf("%v: got %v", lan, n.HostProblems())
 		} else if !shared {
 			seenBy(t, w.Internet, netip.MustParseAddr(other), p.NS)
 		}

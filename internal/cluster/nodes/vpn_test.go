@@ -41,11 +41,11 @@ func TestAnEstablishedClusterStartsAndSaysWhatItHides(t *testing.T) {
 	c.RangesFixed = true
 	n := up(t, c)
 	n.Reconcile(t.Context())
-	if f := n.Findings(); len(f) != 2 || f[0].Broken || !strings.Contains(f[0].Text, "10.0.0.0/8") {
+	if f := n.HostProblems(); len(f) != 2 || f[0].IsError || !strings.Contains(f[0].Text, "10.0.0.0/8") {
 		t.Errorf("got %v", f)
 	}
 	ipCommands(t, w, "route add 172.30.0.0/25 via "+netnstest.InternetAddr)
-	if f, err := n.FindOverlaps(t.Context()); len(f) != 4 || !f[3].Broken {
+	if f, err := n.FindOverlaps(t.Context()); len(f) != 4 || !f[3].IsError {
 		t.Errorf("with a route that hides the nodes: got %v, %v", f, err)
 	}
 }

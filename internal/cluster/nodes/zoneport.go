@@ -61,14 +61,14 @@ func (h *host) findBlockedDNSPort(context.Context) (found []HostProblem, err err
 func checkDNSPortInChain(conn *nfnl.Conn, b boundary, ch nfnl.Chain, query ruleeval.Packet) (HostProblem, error) {
 	query.Protocol = unix.IPPROTO_UDP
 	e := ruleeval.NewEvaluator(conn, b.nftFamily(), ch, query)
-	place, err := e.DropsAt(ch)
+	place, err := e.FindDroppingRule(ch)
 	if place == "" || err != nil {
 		return HostProblem{}, err
 	}
 
 	names := []string{fmt.Sprintf("%d/udp", query.Port), fmt.Sprintf("%d/tcp", query.Port)}
-	advice, fix := openPortsCommands(b, ch, e.Visited(), names,
+	advice, fix := openPortsCommands(b, ch, e.VisitedChains(), names,
 		[]trafficMatch{{udpPort: query.Port}, {tcpPort: query.Port}})
 	problem := fmt.Sprintf("other machines do not reach the zone of --lan-zone at port %d of this machine", query.Port)
-	return HostProblem{Broken: true, Text: formatBlockedMessage(place, ch, problem, advice, fix)}, nil
+	return HostProblem{IsError: true, Text: formatBlockedMessage(place, ch, problem, advice, fix)}, nil
 }

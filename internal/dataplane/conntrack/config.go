@@ -10,7 +10,7 @@ import (
 // configuration.
 type Limits struct {
 	MaxPerCore         *int // tracked connections per CPU
-	Min                *int // lower bound for the number of tracked connections
+	MinEntries         *int // lower bound for the number of tracked connections
 	EstablishedTimeout *time.Duration
 	CloseWaitTimeout   *time.Duration
 	UDPTimeout         *time.Duration
@@ -22,7 +22,7 @@ type Limits struct {
 func (l Limits) WithDefaults(defaults Limits) Limits {
 	return Limits{
 		MaxPerCore:         cmp.Or(l.MaxPerCore, defaults.MaxPerCore),
-		Min:                cmp.Or(l.Min, defaults.Min),
+		MinEntries:         cmp.Or(l.MinEntries, defaults.MinEntries),
 		EstablishedTimeout: cmp.Or(l.EstablishedTimeout, defaults.EstablishedTimeout),
 		CloseWaitTimeout:   cmp.Or(l.CloseWaitTimeout, defaults.CloseWaitTimeout),
 		UDPTimeout:         cmp.Or(l.UDPTimeout, defaults.UDPTimeout),

@@ -46,13 +46,13 @@ func ListConnections(ns netns.NS, services map[model.ServiceName]*model.Service,
 		protocol := model.Protocol(flow.Protocol)
 		yield(model.Connection{
 			Service:          match.service,
-			Via:              match.frontend,
+			ServiceFrontend:  match.frontend,
 			ID:               flow.ID,
 			Client:           flow.Src,
 			Frontend:         flow.Dst,
 			BackendKey:       model.BackendKey{Backend: flow.ReplySrc, Protocol: protocol},
 			TranslatedClient: flow.ReplyDst,
-			Established:      protocol == model.TCP && flow.State != nfnl.SYNSent,
+			Established:      protocol == model.TCP && flow.State != nfnl.StateSYNSent,
 		})
 	})
 }

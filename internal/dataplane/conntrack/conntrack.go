@@ -158,7 +158,7 @@ func (c *Cleaner) MarkChangedServices(next *model.Snapshot) {
 type ProgrammedState struct {
 	Snapshot     *model.Snapshot
 	Excluded     map[model.ServiceName]bool // Services that another process on the node serves
-	Pending      map[model.ServiceName]bool // Services that could not be programmed
+	Unprogrammed map[model.ServiceName]bool // Services that could not be programmed
 	FailedClosed map[model.ServiceName]bool // unprogrammed Services that drop all new connections instead
 	HasFrontend  func(nftables.Key) bool    // reports whether the kernel has a frontend
 }
@@ -178,11 +178,11 @@ func (c *Cleaner) Clean(state ProgrammedState) {
 	}
 	// After a failure, keep the list of Services and frontends, so that the next call tries again.
 	if succeeded {
-		c.clearCompletedWork(state.Pending)
+		c.clearCompletedWork(state.Unprogrammed)
 	}
 
 	// The new rules are in place, so Run may now delete the TCP flows to endpoints that vanished without terminating.
-	c.unprogrammedServices = maps.Clone(state.Pending)
+	c.unprogrammedServices = maps.Clone(state.Unprogrammed)
 	if len(c.lostEndpoints) > 0 {
 		c.endpointLostSignal.Notify()
 	}
@@ -202,7 +202,7 @@ func (c *Cleaner) buildFlowPolicies(state ProgrammedState) map[destination]flowP
 	node := state.Snapshot.Node
 	for name := range c.servicesToClean {
 		svc := state.Snapshot.Service(name)
-		hasOldRules := state.Pending[name] && !state.FailedClosed[name]
+		hasOldRules := state.Unprogrammed[name] && !state.FailedClosed[name]
 		if svc == nil || !svc.Proxied || state.Excluded[name] || hasOldRules {
 			continue
 		}
@@ -248,7 +248,7 @@ func (c *Cleaner) deleteStaleFlows(policies map[destination]flowPolicy, hasFront
 		switch {
 		case policy.keepsFlow(flow):
 			return false
-		case hasDNAT(&flow) && flow.State == nfnl.Unreplied:
+		case hasDNAT(&flow) && flow.State == nfnl.StateUnreplied:
 			// The old endpoint has not replied yet, so give it a moment.
 			c.postponeDeletion(flow)
 			return false

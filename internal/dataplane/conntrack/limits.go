@@ -23,7 +23,7 @@ import (
 func defaultLimits() Limits {
 	return Limits{
 		MaxPerCore:         new(32 << 10),
-		Min:                new(128 << 10),
+		MinEntries:         new(128 << 10),
 		EstablishedTimeout: new(24 * time.Hour),
 		CloseWaitTimeout:   new(time.Hour),
 		UDPTimeout:         new(time.Duration),
@@ -64,7 +64,7 @@ func (l Limits) maxEntries(cpus int) int {
 	case scaled > maxScaledEntries:
 		return maxScaledEntries
 	default:
-		return max(scaled, *l.Min)
+		return max(scaled, *l.MinEntries)
 	}
 }
 
@@ -92,7 +92,7 @@ func (l Limits) writeSysctls(dir string, cpus int, log *slog.Logger) {
 		return err == nil
 	}
 
-	isSizeExplicit := l.MaxPerCore != nil || l.Min != nil
+	isSizeExplicit := l.MaxPerCore != nil || l.MinEntries != nil
 	l = l.WithDefaults(defaultLimits())
 
 	// Always write a configured nf_conntrack_max. Write the default only if it is higher than the current value, which the

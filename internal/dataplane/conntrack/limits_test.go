@@ -20,12 +20,13 @@ func TestLimitsAreThoseOfKubeProxy(t *testing.T) {
 		cpus         int
 		before, want string
 	}{
-		"the minimum":         {Limits{}, 2, small, "131072 32768 86400 3600 30 120 0"},
-		"by CPUs":             {Limits{}, 8, small, "262144 65536 86400 3600 30 120 0"},
-		"many CPUs":           {Limits{}, 128, small, "1048576 262144 86400 3600 30 120 0"},
-		"no default lowers":   {Limits{}, 2, large, "4000000 262144 86400 3600 30 120 0"},
-		"a choice lowers":     {Limits{Min: new(200000)}, 2, large, "200000 262144 86400 3600 30 120 0"},
-		"zero leaves the max": {Limits{MaxPerCore: new(0), Min: new(200000)}, 2, small, "65536 16384 86400 3600 30 120 0"},
+		"the minimum":       {Limits{}, 2, small, "131072 32768 86400 3600 30 120 0"},
+		"by CPUs":           {Limits{}, 8, small, "262144 65536 86400 3600 30 120 0"},
+		"many CPUs":         {Limits{}, 128, small, "1048576 262144 86400 3600 30 120 0"},
+		"no default lowers": {Limits{}, 2, large, "4000000 262144 86400 3600 30 120 0"},
+		"a choice lowers":   {Limits{MinEntries: new(200000)}, 2, large, "200000 262144 86400 3600 30 120 0"},
+		"zero leaves the max": {Limits{MaxPerCore: new(0), MinEntries: new(200000)}, 2, small,
+			"65536 16384 86400 3600 30 120 0"},
 		"timeouts": {Limits{EstablishedTimeout: new(time.Duration(0)), CloseWaitTimeout: new(time.Minute * 2),
 			UDPTimeout:       new(time.Minute),
 			UDPStreamTimeout: new(time.Hour), BeLiberal: new(true)}, 2, large, "4000000 262144 432000 120 60 3600 1"},

@@ -19,7 +19,7 @@ const minQuietTime = time.Second
 // hasMissedRST reports whether a TCP connection was probably reset without conntrack noticing. Such a flow has
 // unacknowledged data, but no retransmission for minQuietTime. timeout must come from unacknowledgedTimeout.
 func hasMissedRST(flow nfnl.Flow, timeout time.Duration) bool {
-	return flow.State == nfnl.Established && flow.Unacknowledged && flow.TTL < timeout-minQuietTime
+	return flow.State == nfnl.StateEstablished && flow.HasUnackedData && flow.TTL < timeout-minQuietTime
 }
 
 // unacknowledgedTimeout returns the conntrack timeout of a TCP flow with unacknowledged data. The kernel applies one of

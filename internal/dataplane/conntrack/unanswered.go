@@ -152,7 +152,7 @@ func (c *Cleaner) runLostEndpointCleanup(ctx context.Context, table Table) {
 	// There is no need to tell a NodePort from another frontend on the same port: any flow to a lost endpoint is stale.
 	noFrontend := func(nftables.Key) bool { return false }
 	isStale := func(endpoints map[netip.AddrPort]bool, flow nfnl.Flow) bool {
-		return flow.State == nfnl.SYNSent && endpoints[flow.ReplySrc]
+		return flow.State == nfnl.StateSYNSent && endpoints[flow.ReplySrc]
 	}
 
 	runThrottledSearch(ctx, c.endpointLostSignal, c.takeLostEndpoints, func(lost lostEndpoints) {

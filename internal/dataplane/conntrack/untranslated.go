@@ -74,7 +74,7 @@ func (c *Cleaner) deletePendingUntranslatedFlows(table Table) {
 func (c *Cleaner) deleteUntranslatedFlows(table Table, family nfnl.Family, lookup FrontendLookup) error {
 	unansweredByDst := map[netip.AddrPort][]nfnl.Flow{}
 	err := table.Flows(family, uint8(model.TCP), func(flow nfnl.Flow) {
-		if flow.State == nfnl.SYNSent {
+		if flow.State == nfnl.StateSYNSent {
 			unansweredByDst[flow.Dst] = append(unansweredByDst[flow.Dst], flow)
 		}
 	})

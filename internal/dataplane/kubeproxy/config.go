@@ -142,11 +142,11 @@ func (r *configReader) readProxySettings(mode string) model.KubeProxySettings {
 	// Limit NodePorts to the node's primary addresses if nodePortAddresses is invalid, or is unset in nftables mode.
 	// parseSetting signals an invalid value by appending to r.ignored.
 	ignoredBefore := len(r.ignored)
-	settings.NodePorts = parseSetting(r, "nodePortAddresses", model.ParseNodePortAddresses)
+	settings.NodePortAddresses = parseSetting(r, "nodePortAddresses", model.ParseNodePortAddresses)
 	isInvalid := len(r.ignored) > ignoredBefore // a typo must not expose NodePorts on all addresses
-	isNFTablesDefault := mode == "nftables" && len(settings.NodePorts.Ranges) == 0
+	isNFTablesDefault := mode == "nftables" && len(settings.NodePortAddresses.Ranges) == 0
 	if isInvalid || isNFTablesDefault {
-		settings.NodePorts.Primary = true
+		settings.NodePortAddresses.Primary = true
 	}
 	return settings
 }
@@ -154,7 +154,7 @@ func (r *configReader) readProxySettings(mode string) model.KubeProxySettings {
 func (r *configReader) readConntrackLimits() conntrack.Limits {
 	return conntrack.Limits{
 		MaxPerCore:         r.readCount("conntrack.maxPerCore"),
-		Min:                r.readCount("conntrack.min"),
+		MinEntries:         r.readCount("conntrack.min"),
 		EstablishedTimeout: r.readTimeout("conntrack.tcpEstablishedTimeout"),
 		CloseWaitTimeout:   r.readTimeout("conntrack.tcpCloseWaitTimeout"),
 		UDPTimeout:         r.readTimeout("conntrack.udpTimeout"),
@@ -173,7 +173,7 @@ func (r *configReader) readLocalhostNodePorts(mode string, proxy model.KubeProxy
 	case "iptables":
 		return iptablesSetting == nil || *iptablesSetting
 	case "nftables":
-		return nftablesGate != nil && *nftablesGate && proxy.NodePorts.IncludesLoopback()
+		return nftablesGate != nil && *nftablesGate && proxy.NodePortAddresses.IncludesLoopback()
 	}
 	return false
 }

@@ -124,9 +124,9 @@ func TestOnlyNodePortsOfNodesThatAnswerThere(t *testing.T) {
 	for ranges, answered := range map[string]bool{"172.30.0.0/16": false, "127.0.0.0/8": false,
 		"172.30.0.0/16 127.0.0.0/8": true} {
 		self := *w.self
-		self.NodePorts = nil
+		self.NodePortCIDRs = nil
 		for _, r := range strings.Fields(ranges) {
-			self.NodePorts = append(self.NodePorts, netip.MustParsePrefix(r))
+			self.NodePortCIDRs = append(self.NodePortCIDRs, netip.MustParsePrefix(r))
 		}
 		w.self = &self
 		w.must(func(e *model.Editor) { e.SetService(service("web", model.TCP)) })
@@ -138,7 +138,7 @@ func TestOnlyNodePortsOfNodesThatAnswerThere(t *testing.T) {
 
 func TestWithoutAnotherAddressTheLoopbackLeadsToTheBackends(t *testing.T) {
 	w := newWorld(t)
-	w.self.NodePorts = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
+	w.self.NodePortCIDRs = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	for network, protocol := range map[string]model.Protocol{"tcp": model.TCP, "udp": model.UDP} {
 		slice := &model.BackendSlice{}
 		for i, ready := range []bool{true, true, false} {

@@ -18,12 +18,12 @@ type NodePlan struct {
 	InsideCIDRs   []netip.Prefix
 	PodInterfaces model.InterfaceMatcher
 
-	// Source4 and Source6 are the node's own addresses. They answer pings to LoadBalancer IPs. They are also the source
+	// NodeIPv4 and Source6 are the node's own addresses. They answer pings to LoadBalancer IPs. They are also the source
 	// of masqueraded connections over the pod interfaces of `minato up`, which have only link-local addresses.
-	Source4, Source6 netip.Addr
-	// UseSourceForInside makes masqueraded connections to InsideCIDRs use the node's own IP as their source, instead of
+	NodeIPv4, NodeIPv6 netip.Addr
+	// SNATInsideToNodeIP makes masqueraded connections to InsideCIDRs use the node's own IP as their source, instead of
 	// the address of the outgoing interface.
-	UseSourceForInside bool
+	SNATInsideToNodeIP bool
 
 	// NodePortCIDRs limits NodePorts to the machine's addresses within these ranges.
 	NodePortCIDRs []netip.Prefix
@@ -33,7 +33,7 @@ type NodePlan struct {
 
 // PlanNode computes the part of the plan that does not depend on Services.
 func PlanNode(node *model.Node) NodePlan {
-	plan := NodePlan{Name: node.Name, Zone: node.Zone, Source4: node.Addr(false), Source6: node.Addr(true), node: node}
+	plan := NodePlan{Name: node.Name, Zone: node.Zone, NodeIPv4: node.Addr(false), NodeIPv6: node.Addr(true), node: node}
 	podCIDRs, podInterfaces := node.PodTrafficSources()
 	for _, cidr := range podCIDRs {
 		plan.InsideCIDRs = append(plan.InsideCIDRs, cidr.Masked())
@@ -42,7 +42,7 @@ func PlanNode(node *model.Node) NodePlan {
 	if node.KubeProxy == nil { // a node of `minato up`
 		// Masqueraded connections to the node itself must come from the node's IP. Plain masquerading would pick the cluster
 		// DNS address, which is assigned to the loopback interface.
-		plan.UseSourceForInside = true
+		plan.SNATInsideToNodeIP = true
 		plan.InsideCIDRs = append(plan.InsideCIDRs, netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128"))
 		for _, addr := range node.Addrs {
 			plan.InsideCIDRs = append(plan.InsideCIDRs, netip.PrefixFrom(addr, addr.BitLen()))
@@ -101,7 +101,7 @@ func (p NodePlan) MatchesNode(node *model.Node) bool {
 		planned.KubeProxy == node.KubeProxy &&
 		slices.Equal(planned.Addrs, node.Addrs) &&
 		slices.Equal(planned.PodCIDRs, node.PodCIDRs) &&
-		slices.Equal(planned.NodePorts, node.NodePorts)
+		slices.Equal(planned.NodePortCIDRs, node.NodePortCIDRs)
 }
 
 // FrontendAddrs returns the addresses under which a frontend is stored in nftables. For a NodePort, minato-agent uses

@@ -47,7 +47,7 @@ func (o ObservedFrontend) Diff(frontend Frontend, pool *Pool) (diffs []string) {
 			report("does not have backend %s", endpoint)
 		case have != want:
 			report("has backend %s in %d of %d slots, planned is %d of %d",
-				endpoint, have, len(o.Endpoints), want, pool.Class.Slots)
+				endpoint, have, len(o.Endpoints), want, pool.Class.SlotCount)
 		}
 		delete(slotCounts, endpoint)
 	}
@@ -63,8 +63,9 @@ func (o ObservedFrontend) Diff(frontend Frontend, pool *Pool) (diffs []string) {
 		delete(slotCounts, e)
 	}
 
-	if o.Unserved != pool.Class.Unserved {
-		report("leaves %d of %d connections unserved, planned is %d", o.Unserved, UnservedDenominator, pool.Class.Unserved)
+	if o.Unserved != pool.Class.NoBackendFraction {
+		report("leaves %d of %d connections unserved, planned is %d", o.Unserved, NoBackendDenominator,
+			pool.Class.NoBackendFraction)
 	}
 	if pool.Class.Verdict == model.Forward && o.Affinity != pool.Class.Affinity {
 		report("has affinity %s, planned is %s", o.Affinity, pool.Class.Affinity)

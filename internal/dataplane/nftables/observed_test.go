@@ -14,7 +14,8 @@ import (
 func TestWhatAKernelHoldsIsComparedWithThePlan(t *testing.T) {
 	one, two, stray := netip.MustParseAddrPort("10.0.0.1:80"), netip.MustParseAddrPort("10.0.0.2:80"),
 		netip.MustParseAddrPort("10.0.0.9:80")
-	pool := &nftables.Pool{Class: nftables.Class{Slots: 2, Affinity: time.Minute}, Endpoints: []netip.AddrPort{one, two}}
+	pool := &nftables.Pool{Class: nftables.Class{SlotCount: 2, Affinity: time.Minute},
+		Endpoints: []netip.AddrPort{one, two}}
 	frontend := nftables.Frontend{Masquerade: true}
 	for _, c := range []struct {
 		name string

@@ -35,20 +35,20 @@ func (k Key) Compare(o Key) int {
 // endpoint. Frontends with equal classes share one nftables chain.
 type Class struct {
 	Verdict model.Verdict
-	// Slots is the length of the list from which an endpoint is picked at random. With weights, an endpoint fills several
-	// slots of that list. It is set only if Verdict is Forward.
-	Slots int
+	// SlotCount is the length of the list from which an endpoint is picked at random. With weights, an endpoint fills
+	// several slots of that list. It is set only if Verdict is Forward.
+	SlotCount int
 	// Affinity is how long a client keeps its endpoint after its last connection. 0 disables session affinity.
 	Affinity time.Duration
-	// Unserved is how many of every 256 connections are refused or dropped, because their weighted backend has no
+	// NoBackendFraction is how many of every 256 connections are refused or dropped, because their weighted backend has no
 	// endpoints. It is set only if Verdict is Forward.
-	Unserved uint8
+	NoBackendFraction uint8
 }
 
 // PoolKey identifies a pool within its Service. A Service port has one pool for each traffic policy and IP family in
 // use.
 type PoolKey struct {
-	Port     string
+	PortName string
 	Protocol model.Protocol
 	IPv6     bool
 	Policy   model.TrafficPolicy
@@ -56,17 +56,18 @@ type PoolKey struct {
 
 // Compare orders pools by port, protocol, family and policy.
 func (k PoolKey) Compare(o PoolKey) int {
-	return cmp.Or(cmp.Compare(k.Port, o.Port), cmp.Compare(k.Protocol, o.Protocol), model.CompareBool(k.IPv6, o.IPv6),
+	return cmp.Or(cmp.Compare(k.PortName, o.PortName), cmp.Compare(k.Protocol, o.Protocol),
+		model.CompareBool(k.IPv6, o.IPv6),
 		cmp.Compare(k.Policy, o.Policy))
 }
 
 // Pool is the list of endpoints behind one Service port. Several frontends can share it, such as the port's ClusterIP
 // and its NodePort.
 type Pool struct {
-	Key       PoolKey
-	Class     Class
-	Endpoints []netip.AddrPort // sorted, without duplicates
-	Slots     []int            // number of slots of each endpoint; nil means one slot each
+	Key              PoolKey
+	Class            Class
+	Endpoints        []netip.AddrPort // sorted, without duplicates
+	SlotsPerEndpoint []int            // number of slots of each endpoint; nil means one slot each
 }
 
 // Frontend is an address and port at which a Service accepts connections. Clients inside and outside the cluster have
@@ -74,7 +75,7 @@ type Pool struct {
 type Frontend struct {
 	Key
 	Kind       model.FrontendKind
-	Pool       int  // index in ServicePlan.Pools
+	PoolIndex  int  // index in ServicePlan.Pools
 	Masquerade bool // connections get the node's own address as their source
 	// SourceRanges lists the client CIDRs that may connect. If it is empty, all clients may.
 	SourceRanges []netip.Prefix
@@ -146,7 +147,7 @@ func (b *planBuilder) addFrontend(f model.Frontend) {
 			b.plan.Frontends = append(b.plan.Frontends, Frontend{
 				Key:          Key{Scope: scope, Addr: addr, Protocol: f.Protocol, Port: f.Addr.Port()},
 				Kind:         f.Kind,
-				Pool:         len(b.frontendPools), // temporary; finishPlan sets the real index
+				PoolIndex:    len(b.frontendPools), // temporary; finishPlan sets the real index
 				Masquerade:   pool.Class.Verdict == model.Forward && b.needsMasquerade(f, scope),
 				SourceRanges: b.svc.AllowedSourceRanges(f, b.node),
 			})
@@ -159,7 +160,7 @@ func (b *planBuilder) addFrontend(f model.Frontend) {
 		b.plan.ClusterIPs = append(b.plan.ClusterIPs, f.Addr.Addr())
 	case model.LoadBalancer:
 		// The host or another load balancer also uses this address, so its other ports must stay open.
-		if f.SharedWithHost || f.Foreign {
+		if f.SharedWithHost || f.FromOtherLoadBalancer {
 			return
 		}
 		b.plan.LoadBalancerIPs = append(b.plan.LoadBalancerIPs, f.Addr.Addr())
@@ -177,7 +178,7 @@ func (b *planBuilder) servesRemotePods(f model.Frontend) bool {
 // traffic policy share a pool, because model.Select depends on no other field of a frontend.
 func (b *planBuilder) getOrCreatePool(f model.Frontend, scope model.Scope) *Pool {
 	key := PoolKey{
-		Port:     f.PortName,
+		PortName: f.PortName,
 		Protocol: f.Protocol,
 		IPv6:     f.Addr.Addr().Is6(),
 		Policy:   b.svc.EffectiveTrafficPolicy(f, scope),
@@ -195,7 +196,7 @@ func (b *planBuilder) getOrCreatePool(f model.Frontend, scope model.Scope) *Pool
 	selection := model.Select(b.svc, f, b.node, scope)
 	p := &Pool{Key: key, Class: Class{Verdict: selection.Verdict}}
 	if selection.Verdict == model.Forward {
-		p.Class.Slots = len(selection.Backends)
+		p.Class.SlotCount = len(selection.Backends)
 		p.Class.Affinity = b.svc.SessionAffinity
 	}
 
@@ -246,7 +247,7 @@ func (b *planBuilder) finishPlan() *ServicePlan {
 	comparePool := func(pool Pool, key PoolKey) int { return pool.Key.Compare(key) }
 	for i := range plan.Frontends {
 		f := &plan.Frontends[i]
-		f.Pool, _ = slices.BinarySearchFunc(plan.Pools, b.frontendPools[f.Pool], comparePool)
+		f.PoolIndex, _ = slices.BinarySearchFunc(plan.Pools, b.frontendPools[f.PoolIndex], comparePool)
 	}
 
 	slices.SortStableFunc(plan.Frontends, func(a, b Frontend) int { return a.Key.Compare(b.Key) })
@@ -274,5 +275,5 @@ func (p *ServicePlan) Frontend(k Key) (Frontend, *Pool, bool) {
 	if !ok {
 		return Frontend{}, nil, false
 	}
-	return p.Frontends[i], &p.Pools[p.Frontends[i].Pool], true
+	return p.Frontends[i], &p.Pools[p.Frontends[i].PoolIndex], true
 }

@@ -34,7 +34,7 @@ func NewPlan(snapshot *model.Snapshot, excluded map[model.ServiceName]bool) *Pla
 func (p *Plan) WriteText(w io.Writer) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "node %s inside=%v source=%v\n", p.Node.Name, p.Node.InsideCIDRs,
-		validAddrs(p.Node.Source4, p.Node.Source6))
+		validAddrs(p.Node.NodeIPv4, p.Node.NodeIPv6))
 	for _, s := range p.Services {
 		s.writeText(&b)
 	}
@@ -69,8 +69,8 @@ func (p *ServicePlan) writeText(b *strings.Builder) {
 	}
 
 	for _, f := range p.Frontends {
-		class := p.Pools[f.Pool].Class
-		fmt.Fprintf(b, "  frontend %s %s: %s of pool %s%s\n", f.Key, f.Kind, class, names[f.Pool], f.formatAttributes())
+		class := p.Pools[f.PoolIndex].Class
+		fmt.Fprintf(b, "  frontend %s %s: %s of pool %s%s\n", f.Key, f.Kind, class, names[f.PoolIndex], f.formatAttributes())
 	}
 
 	for _, a := range p.ClusterIPs {
@@ -95,7 +95,7 @@ func (p *ServicePlan) poolNames() []string {
 	numbers := map[port]uint16{}
 	for _, f := range p.Frontends {
 		if f.Kind != model.NodePort {
-			key := port{name: p.Pools[f.Pool].Key.Port, protocol: f.Protocol}
+			key := port{name: p.Pools[f.PoolIndex].Key.PortName, protocol: f.Protocol}
 			numbers[key] = f.Port
 		}
 	}
@@ -103,7 +103,7 @@ func (p *ServicePlan) poolNames() []string {
 	var names []string
 	for i := range p.Pools {
 		key := p.Pools[i].Key
-		number := numbers[port{name: key.Port, protocol: key.Protocol}]
+		number := numbers[port{name: key.PortName, protocol: key.Protocol}]
 		names = append(names, key.formatWithPort(number))
 	}
 	return names
@@ -120,8 +120,8 @@ func (k PoolKey) formatWithPort(number uint16) string {
 	if number > 0 {
 		port = fmt.Sprintf("%d/%s", number, port)
 	}
-	if k.Port != "" {
-		port = k.Port + " " + port
+	if k.PortName != "" {
+		port = k.PortName + " " + port
 	}
 	return fmt.Sprintf("%s %s %s", port, family, k.Policy)
 }
@@ -158,11 +158,11 @@ func (c Class) String() string {
 	switch {
 	case c.Verdict != model.Forward:
 		return c.Verdict.String()
-	case c.Unserved > 0:
-		served := Class{Slots: c.Slots, Affinity: c.Affinity}
-		return fmt.Sprintf("%d/%d unserved, else %s", c.Unserved, UnservedDenominator, served)
+	case c.NoBackendFraction > 0:
+		served := Class{SlotCount: c.SlotCount, Affinity: c.Affinity}
+		return fmt.Sprintf("%d/%d unserved, else %s", c.NoBackendFraction, NoBackendDenominator, served)
 	case c.Affinity > 0:
-		return fmt.Sprintf("affinity %s over %d", c.Affinity, c.Slots)
+		return fmt.Sprintf("affinity %s over %d", c.Affinity, c.SlotCount)
 	}
-	return fmt.Sprintf("random over %d", c.Slots)
+	return fmt.Sprintf("random over %d", c.SlotCount)
 }

@@ -10,8 +10,8 @@ import (
 	"minato/internal/model"
 )
 
-// UnservedDenominator is the denominator of Class.Unserved.
-const UnservedDenominator = 256
+// NoBackendDenominator is the denominator of Class.NoBackendFraction.
+const NoBackendDenominator = 256
 
 // A pool with weighted backends gives each endpoint a number of slots in proportion to its weight. These constants are
 // lower bounds for the total. The total is rounded up to a power of two, so that the pool rarely needs another chain.
@@ -32,9 +32,9 @@ func (b *planBuilder) newWeightedPool(key PoolKey, shares []model.ShareSelection
 
 	pool := &Pool{Key: key, Class: Class{Affinity: b.svc.SessionAffinity}}
 	if unserved := total - totalWeight(shares); unserved > 0 {
-		fraction := scaleRounded(unserved, total, UnservedDenominator)
+		fraction := scaleRounded(unserved, total, NoBackendDenominator)
 		// Rounding must not turn the fraction into none or all of the connections.
-		pool.Class.Unserved = uint8(min(max(1, fraction), UnservedDenominator-1))
+		pool.Class.NoBackendFraction = uint8(min(max(1, fraction), NoBackendDenominator-1))
 	}
 
 	slotCounts := map[netip.AddrPort]int{}
@@ -47,14 +47,14 @@ func (b *planBuilder) newWeightedPool(key PoolKey, shares []model.ShareSelection
 				b.hairpinIPs = append(b.hairpinIPs, backend.Addr.Addr())
 			}
 		}
-		pool.Class.Slots += shareSlots
+		pool.Class.SlotCount += shareSlots
 	}
 
 	pool.Endpoints = slices.SortedFunc(maps.Keys(slotCounts), netip.AddrPort.Compare)
 	// With a single share, every endpoint has exactly one slot, so pool.Slots stays nil.
 	if len(shares) > 1 {
 		for _, e := range pool.Endpoints {
-			pool.Slots = append(pool.Slots, slotCounts[e])
+			pool.SlotsPerEndpoint = append(pool.SlotsPerEndpoint, slotCounts[e])
 		}
 	}
 	return pool
@@ -102,14 +102,14 @@ func scaleRounded(part, whole, size int) int {
 
 // SlotCount returns the number of slots of p.Endpoints[endpoint].
 func (p *Pool) SlotCount(endpoint int) int {
-	if p.Slots == nil {
+	if p.SlotsPerEndpoint == nil {
 		return 1
 	}
-	return p.Slots[endpoint]
+	return p.SlotsPerEndpoint[endpoint]
 }
 
 // Probability returns the fraction of new connections that go to p.Endpoints[endpoint].
 func (p *Pool) Probability(endpoint int) float64 {
-	served := 1 - float64(p.Class.Unserved)/UnservedDenominator
-	return served * float64(p.SlotCount(endpoint)) / float64(p.Class.Slots)
+	served := 1 - float64(p.Class.NoBackendFraction)/NoBackendDenominator
+	return served * float64(p.SlotCount(endpoint)) / float64(p.Class.SlotCount)
 }

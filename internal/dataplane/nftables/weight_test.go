@@ -94,9 +94,9 @@ func TestAnyWeightsAreKeptWithinThreePoints(t *testing.T) {
 			got[e.Addr().As4()[1]] += pool.Probability(i)
 			slots += pool.SlotCount(i)
 		}
-		if slots != pool.Class.Slots || slices.Contains(pool.Slots, 0) ||
-			pool.Slots != nil && bits.OnesCount(uint(slots)) != 1 {
-			t.Fatalf("class %s has the slots %v", pool.Class, pool.Slots)
+		if slots != pool.Class.SlotCount || slices.Contains(pool.SlotsPerEndpoint, 0) ||
+			pool.SlotsPerEndpoint != nil && bits.OnesCount(uint(slots)) != 1 {
+			t.Fatalf("class %s has the slots %v", pool.Class, pool.SlotsPerEndpoint)
 		}
 		for id, s := range shares {
 			want := float64(s.Weight) / float64(total)
@@ -109,8 +109,9 @@ func TestAnyWeightsAreKeptWithinThreePoints(t *testing.T) {
 
 func TestWeightsThatAKernelHoldsAreComparedWithThePlan(t *testing.T) {
 	one, two := netip.MustParseAddrPort("10.0.0.1:80"), netip.MustParseAddrPort("10.0.0.2:80")
-	pool := &nftables.Pool{Class: nftables.Class{Slots: 3, Unserved: 64}, Endpoints: []netip.AddrPort{one, two},
-		Slots: []int{1, 2}}
+	pool := &nftables.Pool{Class: nftables.Class{SlotCount: 3, NoBackendFraction: 64},
+		Endpoints:        []netip.AddrPort{one, two},
+		SlotsPerEndpoint: []int{1, 2}}
 	held := nftables.ObservedFrontend{Found: true, Endpoints: []netip.AddrPort{one, two, one}}
 	if diff := cmp.Diff([]string{"has backend 10.0.0.1:80 in 2 of 3 slots, planned is 1 of 3",
 		"has backend 10.0.0.2:80 in 1 of 3 slots, planned is 2 of 3",

@@ -7,23 +7,23 @@ type Set string
 
 // The sets that a Plan fills.
 const (
-	SetPod      Set = "pod"
-	SetPeer     Set = "peer"
-	SetGrant    Set = "grant"
-	SetPort     Set = "port"
-	SetPortPage Set = "page"
+	PodSubjectMap Set = "pod"
+	PeerClassMap  Set = "peer"
+	GrantMap      Set = "grant"
+	PortSet       Set = "port"
+	PortPageSet   Set = "page"
 )
 
-// AllPorts is the ID of the port list that allows every port of every protocol. That list needs no elements.
-const AllPorts = 1
+// AllPortsListID is the ID of the port list that allows every port of every protocol. That list needs no elements.
+const AllPortsListID = 1
 
 // PrefixStride keeps the number of lookups per packet small. The rules need one lookup for each possible prefix length,
 // so ipBlocks are split into prefixes whose length is a multiple of it.
 const PrefixStride = 8
 
-// Element is an element of an nftables set or map. Elements of SetPod and SetPeer are keyed by Addrs, and belong to one
-// IP family. All others are keyed by Key, and belong to both families. For SetPort and SetPortPage, Key[1] is
-// protocol<<16 | port.
+// Element is an element of an nftables set or map. Elements of PodSubjectMap and PeerClassMap are keyed by Addrs, and
+// belong to one IP family. All others are keyed by Key, and belong to both families. For PortSet and PortPageSet,
+// Key[1] is protocol<<16 | port.
 type Element struct {
 	Set   Set
 	Addrs netip.Prefix

@@ -23,9 +23,9 @@ func newGrantTable(builder *stepBuilder) *grantTable {
 	return &grantTable{builder: builder, portLists: map[string]*sharedPortList{}}
 }
 
-// grantElement returns the SetGrant element that maps a subject and a class to a port list. A nil class means any peer.
+// grantElement returns the GrantMap element that maps a subject and a class to a port list. A nil class means any peer.
 func grantElement(s *subject, c *peerClass, l *sharedPortList) Element {
-	e := Element{Set: SetGrant, Key: [2]uint32{s.id}, Value: [2]uint32{l.id}}
+	e := Element{Set: GrantMap, Key: [2]uint32{s.id}, Value: [2]uint32{l.id}}
 	if c != nil {
 		e.Key[1] = c.id
 	}
@@ -87,7 +87,7 @@ func (g *grantTable) getOrCreatePortList(allowed portList) *sharedPortList {
 	}
 
 	// The list of all ports has a fixed ID, which the rules recognize without a lookup.
-	list := &sharedPortList{id: AllPorts, key: string(key), ports: allowed}
+	list := &sharedPortList{id: AllPortsListID, key: string(key), ports: allowed}
 	if !slices.Equal(allowed, allPorts()) {
 		list.id = g.builder.newID()
 	}

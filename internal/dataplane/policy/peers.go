@@ -19,12 +19,12 @@ type peerAddress struct {
 	ipBlockRefs int // number of ipBlocks that need this prefix
 	class       *peerClass
 
-	hasPodElement bool // the address is a pod's IP, with an element in SetPod
+	hasPodElement bool // the address is a pod's IP, with an element in PodSubjectMap
 	subjects      subjectPair
 }
 
 func (a *peerAddress) asEndpoint() netpol.Endpoint {
-	e := netpol.Endpoint{Addrs: a.prefix, OutsideNarrowerBlocks: true}
+	e := netpol.Endpoint{AddrRange: a.prefix, AssumeOutsideNarrowerCIDRs: true}
 	if a.member != nil {
 		e.Pod = a.member.Pod
 		e.Aliases = a.member.OtherPods
@@ -50,11 +50,15 @@ func (a *peerAddress) indexKeys() (keys []string) {
 }
 
 func (a *peerAddress) podElement() Element {
-	return Element{Set: SetPod, Addrs: a.prefix, Value: [2]uint32{a.subjects[0].idOrZero(), a.subjects[1].idOrZero()}}
+	return Element{
+		Set:   PodSubjectMap,
+		Addrs: a.prefix,
+		Value: [2]uint32{a.subjects[0].idOrZero(), a.subjects[1].idOrZero()},
+	}
 }
 
 func (a *peerAddress) peerElement() Element {
-	return Element{Set: SetPeer, Addrs: a.prefix, Value: [2]uint32{a.class.id}}
+	return Element{Set: PeerClassMap, Addrs: a.prefix, Value: [2]uint32{a.class.id}}
 }
 
 // peerTerm is one entry in the "from" or "to" list of a NetworkPolicy rule. Equal entries of different policies share

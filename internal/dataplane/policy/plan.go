@@ -59,7 +59,7 @@ type policy struct {
 
 // New returns a Plan without policies and members.
 func New() *Plan {
-	builder := &stepBuilder{lastID: AllPorts}
+	builder := &stepBuilder{lastID: AllPortsListID}
 	grants := newGrantTable(builder)
 	peers := newPeerTable(builder, grants)
 	return &Plan{
@@ -202,7 +202,7 @@ func (p *Plan) subjectsOf(m *Member) (subjects subjectPair) {
 	return subjects
 }
 
-// setSubjects records which policies isolate the pod at an address, by replacing its element in SetPod. It skips
+// setSubjects records which policies isolate the pod at an address, by replacing its element in PodSubjectMap. It skips
 // placeholders, which are never isolated.
 func (p *Plan) setSubjects(a *peerAddress, to subjectPair) {
 	if (a.hasPodElement && a.subjects == to) || a.member.IsPlaceholder {
@@ -216,7 +216,7 @@ func (p *Plan) setSubjects(a *peerAddress, to subjectPair) {
 	p.builder.addElement(a.podElement())
 }
 
-// removePod deletes the SetPod element of an address, if it has one.
+// removePod deletes the PodSubjectMap element of an address, if it has one.
 func (p *Plan) removePod(a *peerAddress) {
 	if a.hasPodElement {
 		p.builder.removeElement(a.podElement())

@@ -54,23 +54,23 @@ func (c connection) ends(d netpol.Direction) (pod, peer netip.Addr) {
 // allows does what the rules do. It reads the subject from one state, and the rest from the same or a later one.
 func (s sets) allows(later sets, d netpol.Direction, c connection) bool {
 	pod, peer := c.ends(d)
-	both, isPod := s[policy.Element{Set: policy.SetPod, Addrs: netip.PrefixFrom(pod, pod.BitLen())}]
+	both, isPod := s[policy.Element{Set: policy.PodSubjectMap, Addrs: netip.PrefixFrom(pod, pod.BitLen())}]
 	subject := both[map[netpol.Direction]int{netpol.Ingress: 1}[d]]
 	if !isPod || subject == 0 {
 		return true
 	}
 	classes := []uint32{0}
 	for bits := peer.BitLen(); bits >= 0 && len(classes) == 1; bits -= policy.PrefixStride {
-		if class, ok := later[policy.Element{Set: policy.SetPeer, Addrs: netip.PrefixFrom(peer, bits).Masked()}]; ok {
+		if class, ok := later[policy.Element{Set: policy.PeerClassMap, Addrs: netip.PrefixFrom(peer, bits).Masked()}]; ok {
 			classes = append(classes, class[0])
 		}
 	}
 	return slices.ContainsFunc(classes, func(class uint32) bool {
-		list, number := later[policy.Element{Set: policy.SetGrant, Key: [2]uint32{subject, class}}][0],
+		list, number := later[policy.Element{Set: policy.GrantMap, Key: [2]uint32{subject, class}}][0],
 			uint32(c.protocol)<<16|uint32(c.port)
-		_, port := later[policy.Element{Set: policy.SetPort, Key: [2]uint32{list, number}}]
-		_, page := later[policy.Element{Set: policy.SetPortPage, Key: [2]uint32{list, number &^ 0xff}}]
-		return list == policy.AllPorts || port || page
+		_, port := later[policy.Element{Set: policy.PortSet, Key: [2]uint32{list, number}}]
+		_, page := later[policy.Element{Set: policy.PortPageSet, Key: [2]uint32{list, number &^ 0xff}}]
+		return list == policy.AllPortsListID || port || page
 	})
 }
 
@@ -79,7 +79,7 @@ type world policy.Changes
 
 func (w world) allows(d netpol.Direction, c connection) bool {
 	end := func(a netip.Addr) netpol.Endpoint {
-		e := netpol.Endpoint{Addrs: netip.PrefixFrom(a, a.BitLen())}
+		e := netpol.Endpoint{AddrRange: netip.PrefixFrom(a, a.BitLen())}
 		if m := w.Members[a]; m != nil {
 			e.Pod = m.Pod
 		}
@@ -160,7 +160,7 @@ func reap(t *testing.T, plan *policy.Plan) []policy.Step {
 // The two ends of a connection may be one step apart, and so may the lookups of one packet.
 func TestEachChangeLeadsToTheNewVerdictsAndNoStepLeavesTheOldAndTheNew(t *testing.T) {
 	allowed, denied := 0, 0
-	for seed := range testenv.Rounds(uint64(8)) {
+	for seed := range testenv.PropertyTestRounds(uint64(8)) {
 		d, plan, kernel := newDraw(seed), policy.New(), sets{}
 		now := world{map[model.ObjectName]*model.NetworkPolicy{}, map[netip.Addr]*policy.Member{}}
 		for range 120 {
@@ -232,7 +232,7 @@ func TestEachChangeLeadsToTheNewVerdictsAndNoStepLeavesTheOldAndTheNew(t *testin
 			t.Errorf("seed %d: without pods, these elements are left: %v", seed, left)
 		}
 	}
-	if least := testenv.Rounds(5000); allowed < least || denied < least {
+	if least := testenv.PropertyTestRounds(5000); allowed < least || denied < least {
 		t.Errorf("%d allowed and %d denied connections are too little variety", allowed, denied)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// portsPerPage is the number of consecutive ports that one element of SetPortPage covers.
+// portsPerPage is the number of consecutive ports that one element of PortPageSet covers.
 const portsPerPage = 256
 
 // portRange is an inclusive range of ports. Both ends are encoded with portKey.
@@ -81,10 +81,10 @@ func (ps portList) elements(id uint32) iter.Seq[Element] {
 
 		for _, s := range ps {
 			for n := s.first; n <= s.last; n++ {
-				e := Element{Set: SetPort, Key: [2]uint32{id, n}}
+				e := Element{Set: PortSet, Key: [2]uint32{id, n}}
 				// If the range contains the whole block of 256 ports that starts at n, one element covers that block.
 				if n%portsPerPage == 0 && n+portsPerPage-1 <= s.last {
-					e.Set = SetPortPage
+					e.Set = PortPageSet
 					n += portsPerPage - 1
 				}
 				if !yield(e) {

@@ -68,9 +68,9 @@ func loadReverseTuple(h nfnl.Header) []nfnl.Expr { return loadAddrsAndPorts(h, 1
 // comes first. With 1 and 0, the destination does.
 func loadAddrsAndPorts(h nfnl.Header, srcIndex, dstIndex int) []nfnl.Expr {
 	return []nfnl.Expr{
-		h.LoadSource(nfnl.R(srcIndex * h.Words)),
-		h.LoadDestination(nfnl.R(dstIndex * h.Words)),
-		nfnl.Payload(nfnl.TransportHeader, 0, 2, nfnl.R(2*h.Words+srcIndex)),
-		nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(2*h.Words+dstIndex)),
+		h.LoadSource(nfnl.R(srcIndex * h.AddrRegisters)),
+		h.LoadDestination(nfnl.R(dstIndex * h.AddrRegisters)),
+		nfnl.Payload(nfnl.TransportHeader, 0, 2, nfnl.R(2*h.AddrRegisters+srcIndex)),
+		nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(2*h.AddrRegisters+dstIndex)),
 	}
 }

@@ -243,13 +243,13 @@ func (b *resetBatch) confirmResets(ns netns.NS) error {
 func (r *Resetter) reportProblem(err error) {
 	problem := ""
 	if err != nil {
-		problem = fmt.Sprintf("%s: %v", UnavailableImpact, err)
+		problem = fmt.Sprintf("%s: %v", NoResetsWarning, err)
 	}
 	r.cfg.ReportProblem(problem)
 }
 
-// UnavailableImpact describes to the user what happens if a node cannot reset connections.
-const UnavailableImpact = "idle clients do not notice that their backend is gone"
+// NoResetsWarning describes to the user what happens if a node cannot reset connections.
+const NoResetsWarning = "idle clients do not notice that their backend is gone"
 
 // Run repeats the probes, and removes the rules when they are no longer needed. It returns nil when ctx is canceled.
 func (r *Resetter) Run(ctx context.Context) error {

@@ -143,7 +143,7 @@ func (a *Applier) apply(config *model.DNSConfig) error {
 	parsed := &Config{Server: a.Defaults}
 	if config != nil {
 		var err error
-		if parsed, err = Parse(config.Corefile, config.Custom, a.Env); err != nil {
+		if parsed, err = Parse(config.Corefile, config.CustomFiles, a.Env); err != nil {
 			return err
 		}
 	}
@@ -181,7 +181,7 @@ func Validate(config *model.DNSConfig, env Environment) []model.DNSProblem {
 		return nil
 	}
 
-	parsed, err := Parse(config.Corefile, config.Custom, env)
+	parsed, err := Parse(config.Corefile, config.CustomFiles, env)
 	if err != nil {
 		p := model.DNSProblem{File: "Corefile", Text: err.Error(), Invalid: true}
 		var fileErr *caddytree.Error

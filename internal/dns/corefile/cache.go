@@ -160,7 +160,7 @@ func parsePrefetch(option *line) (prefetch forward.Prefetch, err error) {
 		return prefetch, option.errorf("prefetch needs a number, which a duration and a percentage may follow")
 	}
 
-	prefetch = forward.Prefetch{MaxHitInterval: time.Minute, Percent: 10}
+	prefetch = forward.Prefetch{MaxHitInterval: time.Minute, RemainingTTLPercent: 10}
 	prefetch.MinHits, err = strconv.Atoi(args[0])
 	if err != nil || prefetch.MinHits < 0 {
 		return prefetch, option.errorf("prefetch: %q is not a number of questions", args[0])
@@ -174,8 +174,8 @@ func parsePrefetch(option *line) (prefetch forward.Prefetch, err error) {
 
 	if len(args) > 2 {
 		digits, ok := strings.CutSuffix(args[2], "%")
-		prefetch.Percent, err = strconv.Atoi(digits)
-		if !ok || err != nil || prefetch.Percent < 10 || prefetch.Percent > 90 {
+		prefetch.RemainingTTLPercent, err = strconv.Atoi(digits)
+		if !ok || err != nil || prefetch.RemainingTTLPercent < 10 || prefetch.RemainingTTLPercent > 90 {
 			return prefetch, option.errorf("prefetch needs a percentage from 10%% to 90%%, not %q", args[2])
 		}
 	}
@@ -191,8 +191,8 @@ func parseServeStale(option *line, stale *forward.ServeStale) (err error) {
 	// fields lists the destination of each duration argument, in order. The mode "verify" has an additional TIMEOUT.
 	fields := []*time.Duration{&stale.MaxAge, &stale.TTL, &stale.RecheckInterval}
 	if len(args) > 1 {
-		stale.Verify = strings.EqualFold(args[1], "verify")
-		if stale.Verify {
+		stale.TryUpstreamsFirst = strings.EqualFold(args[1], "verify")
+		if stale.TryUpstreamsFirst {
 			fields = []*time.Duration{&stale.MaxAge, &stale.VerifyTimeout, &stale.TTL, &stale.RecheckInterval}
 		} else if !strings.EqualFold(args[1], "immediate") {
 			return option.errorf("serve_stale: the mode must be immediate or verify, not %q", args[1])

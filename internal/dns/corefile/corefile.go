@@ -155,8 +155,9 @@ func (p *parser) parseServerBlock(b serverBlock) error {
 			p.warn(b.line, "there is already a server block for %s: minato uses both, but CoreDNS refuses such a Corefile",
 				p.currentZone)
 		} else {
-			p.blockIndexByZone[p.currentZone] = len(p.config.Server.Servers)
-			p.config.Server.Servers = append(p.config.Server.Servers, directive.BlockSettings{Zone: p.currentZone, Empty: true})
+			p.blockIndexByZone[p.currentZone] = len(p.config.Server.ServerBlocks)
+			p.config.Server.ServerBlocks = append(p.config.Server.ServerBlocks,
+				directive.BlockSettings{Zone: p.currentZone, Empty: true})
 		}
 
 		for _, l := range directives {
@@ -182,7 +183,7 @@ func (p *parser) addParseCost(l *line, words int) error {
 
 // currentBlock returns the settings of the server block being parsed.
 func (p *parser) currentBlock() *directive.BlockSettings {
-	return &p.config.Server.Servers[p.blockIndexByZone[p.currentZone]]
+	return &p.config.Server.ServerBlocks[p.blockIndexByZone[p.currentZone]]
 }
 
 // directiveZones parses the zone arguments of a directive. They default to the zones of the server block.

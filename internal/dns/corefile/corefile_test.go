@@ -166,7 +166,7 @@ corp.example:53 corp.test {
 				{ServerZone: ".", Name: "log", Plugin: &logRules{{Zones: directive.Zones{"\x00"}}}},
 				{ServerZone: ".", Name: "rewrite", Plugin: &Rewrites{
 					{Match: Match{Text: "shop.example.com"}, To: "web.default.svc.cluster.local"},
-					{Match: Match{Kind: MatchSuffix, Text: ".a.example"}, To: ".b.example", AnswerAuto: true},
+					{Match: Match{Kind: MatchSuffix, Text: ".a.example"}, To: ".b.example", RestoreNamesInReply: true},
 					{Match: Match{Kind: MatchPrefix, Text: "x-."}, To: "y-."},
 					{Match: Match{Kind: MatchSubstring, Text: "foo."}, To: "bar.", Continue: true},
 					{Field: RewriteType, From: "ANY", To: "HINFO"},
@@ -361,7 +361,7 @@ func TestAProblemNamesItsFile(t *testing.T) {
 		{main, map[string]string{"a.override": "hosts {\n  192.0.2.1 a..b\n}\n"},
 			model.DNSProblem{File: "a.override"}},
 	} {
-		got := Validate(&model.DNSConfig{Corefile: c.corefile, Custom: c.custom}, host)
+		got := Validate(&model.DNSConfig{Corefile: c.corefile, CustomFiles: c.custom}, host)
 		if len(got) != 1 || got[0].File != c.want.File || got[0].Invalid != c.want.Invalid {
 			t.Errorf("%q with %q: got %+v, want %+v", c.corefile, c.custom, got, c.want)
 		}

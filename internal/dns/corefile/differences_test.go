@@ -42,7 +42,7 @@ func TestEachDifferenceFromCoreDNSIsAProblem(t *testing.T) {
 	} {
 		config := &model.DNSConfig{Corefile: c.text}
 		if c.file != "" {
-			config.Custom = map[string]string{c.file: "# empty"}
+			config.CustomFiles = map[string]string{c.file: "# empty"}
 		}
 		if got := Validate(config, host); len(got) != 1 || !strings.Contains(got[0].Text, c.want) {
 			t.Errorf("%.80q: got %+v, want one problem with %q", c.text, got, c.want)

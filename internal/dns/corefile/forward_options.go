@@ -150,7 +150,7 @@ func parseHealthCheck(option *line, retries *forward.RetryConfig) error {
 	for args := option.words[2:]; len(args) > 0; args = args[1:] {
 		switch {
 		case args[0] == "no_rec":
-			retries.HealthCheckNoRec = true
+			retries.HealthCheckNoRecursion = true
 		case args[0] == "domain" && len(args) > 1:
 			args = args[1:] // skip the keyword "domain"
 			if _, ok := dns.ParseName(args[0]); !ok {

@@ -66,7 +66,7 @@ func TestTheOptionsOfAForward(t *testing.T) {
 		"read_timeout 3s":                    random(forward.RetryConfig{Timeout: 3 * time.Second}),
 		"failfast_all_unhealthy_upstreams":   random(forward.RetryConfig{FailFast: true}),
 		"health_check 5s domain a.example no_rec": random(forward.RetryConfig{HealthCheckInterval: 5 * time.Second,
-			HealthCheckDomain: "a.example", HealthCheckNoRec: true}),
+			HealthCheckDomain: "a.example", HealthCheckNoRecursion: true}),
 		"next NXDOMAIN;next_on_nodata": {NextRcodes: []int{3}, NextOnNoData: true},
 		"prefer_udp;force_tcp":         {PreferUDP: true, ForceTCP: true},
 		"source_address 192.0.2.7":     {SourceAddr: netip.MustParseAddr("192.0.2.7")},
@@ -99,14 +99,14 @@ func TestTheOptionsOfACache(t *testing.T) {
 		},
 		"cache {;servfail 0;keepttl;}": func(c *forward.CacheConfig) { c.FailureTTL, c.KeepTTL = 0, true },
 		"cache {;prefetch 3 5s 20%;}": func(c *forward.CacheConfig) {
-			c.Prefetch = forward.Prefetch{MinHits: 3, MaxHitInterval: 5 * s, Percent: 20}
+			c.Prefetch = forward.Prefetch{MinHits: 3, MaxHitInterval: 5 * s, RemainingTTLPercent: 20}
 		},
 		"cache {;serve_stale;}": func(c *forward.CacheConfig) { c.ServeStale.MaxAge = time.Hour },
 		"cache {;serve_stale 9s immediate 2s 3s;}": func(c *forward.CacheConfig) {
 			c.ServeStale = forward.ServeStale{MaxAge: 9 * s, TTL: 2 * s, RecheckInterval: 3 * s}
 		},
 		"cache {;serve_stale_policy prefer_positive;serve_stale 9s verify 1s 2s 3s;}": func(c *forward.CacheConfig) {
-			c.ServeStale = forward.ServeStale{MaxAge: 9 * s, Verify: true, VerifyTimeout: s,
+			c.ServeStale = forward.ServeStale{MaxAge: 9 * s, TryUpstreamsFirst: true, VerifyTimeout: s,
 				TTL: 2 * s, RecheckInterval: 3 * s, PreferPositive: true}
 		},
 	} {

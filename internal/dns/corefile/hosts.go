@@ -151,7 +151,7 @@ func addHostsEntry(hosts *Hosts, words []string) bool {
 			name = strings.TrimSuffix(name, ".")
 		}
 		if hosts.Addrs[name] == nil {
-			hosts.Order = append(hosts.Order, name)
+			hosts.NameOrder = append(hosts.NameOrder, name)
 		}
 		if len(hosts.Addrs[name]) > maxAddrsToDeduplicate || !slices.Contains(hosts.Addrs[name], addr) {
 			hosts.Addrs[name] = append(hosts.Addrs[name], addr)
@@ -166,10 +166,10 @@ const maxAddrsToDeduplicate = 256
 
 // Hosts maps names to addresses, like /etc/hosts.
 type Hosts struct {
-	Zones []string // names outside these zones are ignored; empty means all zones
-	Addrs map[string][]netip.Addr
-	Order []string // the keys of Addrs, in the order of PTR answers; empty means alphabetical
-	TTL   int      // seconds
+	Zones     []string // names outside these zones are ignored; empty means all zones
+	Addrs     map[string][]netip.Addr
+	NameOrder []string // the keys of Addrs, in the order of PTR answers; empty means alphabetical
+	TTL       int      // seconds
 	// Fallthrough lists the zones in which an unlisted name goes to the next plugin. Outside them it gets SERVFAIL, as in
 	// CoreDNS.
 	Fallthrough            []string
@@ -219,11 +219,11 @@ func (h Hosts) compile() (compiled *compiledHosts, err error) {
 		return nil, fmt.Errorf("hosts: fallthrough: %w", err)
 	}
 
-	if len(h.Order) == 0 {
-		h.Order = slices.Sorted(maps.Keys(h.Addrs))
+	if len(h.NameOrder) == 0 {
+		h.NameOrder = slices.Sorted(maps.Keys(h.Addrs))
 	}
 
-	for _, name := range h.Order {
+	for _, name := range h.NameOrder {
 		addrs := h.Addrs[name]
 		wire, ok := dns.ParseName(name)
 		if !ok {

@@ -291,7 +291,7 @@ func (p *parser) updateClusterTTL(blockLine *line) {
 // directive for the cluster domain, one is added to each block on the port that clients query. Blocks for a subdomain
 // of the cluster domain are skipped.
 func (p *parser) addImplicitSettings(blocks []serverBlock, isClientPort bool) {
-	servers := &p.config.Server.Servers
+	servers := &p.config.Server.ServerBlocks
 	if _, ok := p.blockIndexByZone["."]; !ok {
 		*servers = append(*servers, directive.BlockSettings{Zone: ".", Empty: true})
 	}

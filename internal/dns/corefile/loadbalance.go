@@ -15,6 +15,6 @@ func (p *parser) parseLoadbalance(l *line) error {
 	if (args != "" && args != "round_robin") || len(l.block) > 0 {
 		p.warn(l, "the options of loadbalance are not supported, so they have no effect")
 	}
-	p.currentBlock().Shuffle = true
+	p.currentBlock().ShuffleAddrs = true
 	return nil
 }

@@ -8,7 +8,7 @@ import (
 // Reset forces the next Publish to apply its settings even if they are unchanged. It is called after a panic.
 func (a *Applier) Reset() {
 	// No real configuration has a file named "", so the next Publish always sees a change.
-	a.lastSeenConfig = &model.DNSConfig{Custom: map[string]string{"": ""}}
+	a.lastSeenConfig = &model.DNSConfig{CustomFiles: map[string]string{"": ""}}
 }
 
 // Restore applies the settings that were active in the previous process. Call it before the first Publish. It recovers

@@ -60,7 +60,8 @@ func (p *parser) parseRewrite(l *line) error {
 	// minato always restores the client's original name in the reply. CoreDNS does so only for an exact match or with an
 	// "answer" clause, so report the difference for all other rules.
 	isNameRewrite := func(a AnswerRewrite) bool { return !a.RewritesTarget }
-	restoresNames := rule.Match.Kind == MatchExact || rule.AnswerAuto || slices.ContainsFunc(rule.Answers, isNameRewrite)
+	restoresNames := rule.Match.Kind == MatchExact || rule.RestoreNamesInReply ||
+		slices.ContainsFunc(rule.Answers, isNameRewrite)
 	if rule.Field == RewriteName && !restoresNames {
 		p.noteDifference(l, "rewrite: minato gives the records the name that was asked for, "+
 			"but CoreDNS needs `answer auto` for that")
@@ -176,7 +177,7 @@ func parseAnswerRewrites(l *line, words []string, rule *Rewrite) error {
 
 		switch {
 		case len(words) > 0 && words[0] == "auto" && rule.Field == RewriteName:
-			rule.AnswerAuto = true
+			rule.RestoreNamesInReply = true
 			words = words[1:]
 		case isShortForm: // "answer FROM TO" means "answer name FROM TO"
 			rule.Answers = append(rule.Answers, newAnswerRewrite(words[0], words[1]))

@@ -16,14 +16,14 @@ import (
 // Rewrite is a rule that replaces the name or type of a query, or changes the reply. In the reply, records for the new
 // name are renamed back to the name that the client queried.
 type Rewrite struct {
-	Field      RewriteField
-	Match      Match  // selects queries by name; unused for RewriteType
-	To         string // the replacement: a name or part of one, a type, or a response code
-	From       string // the type or response code to replace
-	TTLRange   [2]int // minimum and maximum TTL in seconds, for RewriteTTL
-	Continue   bool   // also try the next rule after a match
-	Answers    []AnswerRewrite
-	AnswerAuto bool // undo a RewriteName in replies; implied by MatchExact
+	Field               RewriteField
+	Match               Match  // selects queries by name; unused for RewriteType
+	To                  string // the replacement: a name or part of one, a type, or a response code
+	From                string // the type or response code to replace
+	TTLRange            [2]int // minimum and maximum TTL in seconds, for RewriteTTL
+	Continue            bool   // also try the next rule after a match
+	Answers             []AnswerRewrite
+	RestoreNamesInReply bool // undo a RewriteName in replies; implied by MatchExact
 }
 
 // RewriteField is the part of a query or reply that a Rewrite changes.
@@ -273,7 +273,7 @@ func (r *appliedRewrite) rewriteRecord(rr mdns.RR) {
 	}
 
 	// With "answer auto", change the rewritten name back to the original. A rule with an exact match always does that.
-	if r.Field == RewriteName && (r.AnswerAuto || r.match.kind == MatchExact) {
+	if r.Field == RewriteName && (r.RestoreNamesInReply || r.match.kind == MatchExact) {
 		r.restoreName(&h.Name)
 		if target != nil {
 			r.restoreName(target)

@@ -10,7 +10,7 @@ import (
 type BlockSettings struct {
 	Zone          string
 	Cache         *forward.CacheConfig // if nil, TTLs are not changed
-	Shuffle       bool                 // randomize the order of addresses for names outside the cluster
+	ShuffleAddrs  bool                 // randomize the order of addresses for names outside the cluster
 	RewritesNames bool                 // a plugin of the block rewrites query names
 	Empty         bool                 // the block has no directives
 }
@@ -31,8 +31,8 @@ type Block struct {
 	routes   []*Route
 }
 
-// Shuffles reports whether the block has a loadbalance directive.
-func (b *Block) Shuffles() bool { return b.settings.Shuffle }
+// ShufflesAddrs reports whether the block has a loadbalance directive.
+func (b *Block) ShufflesAddrs() bool { return b.settings.ShuffleAddrs }
 
 // FallbackRcode returns the response code for a query that no plugin in the chain has answered.
 func (b *Block) FallbackRcode() int {

@@ -68,10 +68,10 @@ type Denial struct {
 
 // Reply is an Action that answers the query with the given records.
 type Reply struct {
-	Rcode             int
-	Answer, Ns, Extra []mdns.RR
-	Err               error // set if the plugin failed; the server logs it
-	Recursive         bool  // the reply replaces an upstream's answer, so it gets the RA flag
+	Rcode              int
+	Answer, Ns, Extra  []mdns.RR
+	Err                error // set if the plugin failed; the server logs it
+	RecursionAvailable bool  // the reply replaces an upstream's answer, so it gets the RA flag
 }
 
 // AddAddrs adds an A or AAAA record for each address whose family matches the query type.

@@ -22,8 +22,8 @@ import (
 // Settings describes how a Corefile handles queries. Names are fully qualified, in any letter case. Steps and forward
 // rules refer to their server block by ServerZone, where "" means the root zone.
 type Settings struct {
-	Servers []BlockSettings // at most one for each zone
-	Steps   []Step          // in the order in which they handle a query
+	ServerBlocks []BlockSettings // at most one for each zone
+	Steps        []Step          // in the order in which they handle a query
 
 	// Forward lists the forward rules, which run after all Steps. The first matching rule wins. If there are none, names
 	// outside the cluster are refused.
@@ -73,7 +73,7 @@ func (s Settings) Compile() (*Blocks, error) {
 	}
 
 	blockFor(".") // always create a block for the root zone, because Match falls back to it
-	for _, server := range s.Servers {
+	for _, server := range s.ServerBlocks {
 		blockFor(server.Zone).settings = &server
 	}
 

@@ -19,7 +19,7 @@ func (c *Blocks) answerHostDNSName(q *Query) Action {
 	if !c.isHostDNSName(q.Name.Wire()) {
 		return nil
 	}
-	reply := &Reply{Recursive: true}
+	reply := &Reply{RecursionAvailable: true}
 	reply.AddAddrs(q, dns.DefaultTTL, c.HostAddrs)
 	return reply
 }

@@ -92,7 +92,7 @@ func (c *cache) get(key cacheKey, now time.Time) (answer *Answer, refresh bool) 
 		// The answer has expired. With "serve_stale ... verify", report a miss so that the upstreams are asked first, unless
 		// they have failed recently. In all other cases, serve the stale answer if it is not too old.
 		recheckDue := !now.Before(item.nextRefreshAt)
-		if cfg.ServeStale.Verify && recheckDue {
+		if cfg.ServeStale.TryUpstreamsFirst && recheckDue {
 			return nil, false
 		}
 		stale := item.staleAnswer(now)

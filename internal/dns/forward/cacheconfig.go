@@ -31,33 +31,33 @@ func (l TTLLimits) Clamp(ttl time.Duration) time.Duration { return min(max(ttl, 
 
 // Prefetch controls when a popular answer is refreshed before it expires.
 type Prefetch struct {
-	MinHits        int           // hits that make an answer popular; 0 disables prefetching
-	MaxHitInterval time.Duration // a longer pause between hits resets their count
-	Percent        int           // prefetch once at most this percentage of the TTL is left
+	MinHits             int           // hits that make an answer popular; 0 disables prefetching
+	MaxHitInterval      time.Duration // a longer pause between hits resets their count
+	RemainingTTLPercent int           // prefetch once at most this percentage of the TTL is left
 }
 
 // ServeStale controls how expired answers are served (RFC 8767).
 type ServeStale struct {
-	MaxAge          time.Duration // how long after expiry an answer may be served; 0 disables stale answers
-	Verify          bool          // try the upstreams first, instead of serving a stale answer immediately
-	VerifyTimeout   time.Duration // with Verify, how long clients wait for the upstreams; 0 means no limit
-	TTL             time.Duration // TTL of the records in a stale answer
-	RecheckInterval time.Duration // delay after a failed refresh before the next attempt
-	PreferPositive  bool          // do not replace a positive answer with a negative one
+	MaxAge            time.Duration // how long after expiry an answer may be served; 0 disables stale answers
+	TryUpstreamsFirst bool          // try the upstreams first, instead of serving a stale answer immediately
+	VerifyTimeout     time.Duration // with Verify, how long clients wait for the upstreams; 0 means no limit
+	TTL               time.Duration // TTL of the records in a stale answer
+	RecheckInterval   time.Duration // delay after a failed refresh before the next attempt
+	PreferPositive    bool          // do not replace a positive answer with a negative one
 }
 
 // defaultCacheConfig applies to a Rule whose Cache is nil. It does not change TTLs; see defaultLifetime.
 var defaultCacheConfig = CacheConfig{
 	Zones:      []string{"."},
 	FailureTTL: time.Second, // the minimum that RFC 9520, 3.2, allows
-	Prefetch:   Prefetch{MinHits: 2, MaxHitInterval: time.Minute, Percent: 10},
+	Prefetch:   Prefetch{MinHits: 2, MaxHitInterval: time.Minute, RemainingTTLPercent: 10},
 	// RFC 8767, 4 and 5
 	ServeStale: ServeStale{
-		MaxAge:          time.Hour,
-		Verify:          true,
-		VerifyTimeout:   1800 * time.Millisecond,
-		TTL:             30 * time.Second,
-		RecheckInterval: 5 * time.Second,
+		MaxAge:            time.Hour,
+		TryUpstreamsFirst: true,
+		VerifyTimeout:     1800 * time.Millisecond,
+		TTL:               30 * time.Second,
+		RecheckInterval:   5 * time.Second,
 	},
 }
 
@@ -191,7 +191,7 @@ func defaultLifetime(msg *dns.Msg) time.Duration {
 
 // prefetchWindow returns how long before its expiry an answer with the given lifetime may be prefetched.
 func (c *CacheConfig) prefetchWindow(lifetime time.Duration) time.Duration {
-	window := lifetime / 100 * time.Duration(c.Prefetch.Percent)
+	window := lifetime / 100 * time.Duration(c.Prefetch.RemainingTTLPercent)
 	if c == &defaultCacheConfig {
 		return window
 	}

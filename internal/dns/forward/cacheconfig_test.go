@@ -106,12 +106,12 @@ func TestWhatClientsGetAfterAnAnswerHasExpired(t *testing.T) {
 		"with a pause": {ServeStale{MaxAge: hour, TTL: 7 * time.Second, RecheckInterval: time.Minute},
 			failing, "192.0.2.1 7", 0,
 			"192.0.2.1 7", 2},
-		"verified":          {ServeStale{MaxAge: hour, Verify: true}, slow, fresh, delay, "192.0.2.2 28", 2},
-		"verified, failing": {ServeStale{MaxAge: hour, Verify: true}, failing, old, 0, old, 3},
-		"verified too late": {ServeStale{MaxAge: hour, Verify: true, VerifyTimeout: delay / 2},
+		"verified":          {ServeStale{MaxAge: hour, TryUpstreamsFirst: true}, slow, fresh, delay, "192.0.2.2 28", 2},
+		"verified, failing": {ServeStale{MaxAge: hour, TryUpstreamsFirst: true}, failing, old, 0, old, 3},
+		"verified too late": {ServeStale{MaxAge: hour, TryUpstreamsFirst: true, VerifyTimeout: delay / 2},
 			slow, old, delay / 2, "192.0.2.2 29", 2},
-		"denied":          {ServeStale{MaxAge: hour, Verify: true}, unknown, "NXDOMAIN", 0, "NXDOMAIN", 3},
-		"prefer_positive": {ServeStale{MaxAge: hour, Verify: true, PreferPositive: true}, unknown, old, 0, old, 3},
+		"denied":          {ServeStale{MaxAge: hour, TryUpstreamsFirst: true}, unknown, "NXDOMAIN", 0, "NXDOMAIN", 3},
+		"prefer_positive": {ServeStale{MaxAge: hour, TryUpstreamsFirst: true, PreferPositive: true}, unknown, old, 0, old, 3},
 	} {
 		simulate(t, what, func(s *simulation) {
 			p := s.pool(cached(func(caching *CacheConfig) { caching.ServeStale = c.stale }), lasting("192.0.2.1"))

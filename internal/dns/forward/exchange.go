@@ -57,8 +57,8 @@ func (q request) buildMessage() *dns.Msg {
 	msg.CheckingDisabled = q.CheckingDisabled
 	msg.RecursionDesired = !q.noRecursion
 	msg.AuthenticatedData = q.clientSetAD || !q.isRetry
-	if q.DNSSEC || q.useEDNS {
-		msg.SetEdns0(ednsUDPSize, q.DNSSEC)
+	if q.DNSSECOK || q.useEDNS {
+		msg.SetEdns0(ednsUDPSize, q.DNSSECOK)
 	}
 	return msg
 }
@@ -89,7 +89,7 @@ type transport func(ctx context.Context, q request, timeout time.Duration) (*dns
 // not repeated, because their DO bit needs EDNS.
 func (q request) sendWithEDNSFallback(ctx context.Context, send transport, timeout time.Duration) (*dns.Msg, error) {
 	reply, err := send(ctx, q, timeout)
-	if err == nil && q.useEDNS && !q.DNSSEC && rejectsEDNS(reply) {
+	if err == nil && q.useEDNS && !q.DNSSECOK && rejectsEDNS(reply) {
 		q.useEDNS = false
 		return send(ctx, q, timeout)
 	}

@@ -80,7 +80,7 @@ func TestTheDOBitIsNeverDropped(t *testing.T) {
 		simulate(t, mdns.RcodeToString[want], func(s *simulation) {
 			p, q := s.pool(Rule{}, mock{udp: dnstest.WithoutEDNS(reject)}), addressOf("a.example.")
 			lookUp(p, Client{EDNS: true}, q)
-			q.DNSSEC = true
+			q.DNSSECOK = true
 			if a := lookUp(p, Client{EDNS: true}, q); a.Rcode != want {
 				s.t.Errorf("got %s", mdns.RcodeToString[a.Rcode])
 			}

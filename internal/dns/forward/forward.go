@@ -35,7 +35,7 @@ import (
 type Query struct {
 	Name             string // in lower-case wire format
 	Type             uint16
-	DNSSEC           bool // the DO bit: include signatures
+	DNSSECOK         bool // the DO bit: include signatures
 	CheckingDisabled bool // the CD bit: answer even if DNSSEC validation fails
 }
 

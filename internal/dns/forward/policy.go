@@ -120,7 +120,7 @@ func (p *Pool) startHealthChecks(u *upstream) {
 	nameLen, _ := dns.PackDomainName(dns.Fqdn(retries.HealthCheckDomain), name, 0, nil, false)
 	check := request{
 		Query:       Query{Name: string(name[:nameLen]), Type: dns.TypeNS},
-		noRecursion: retries.HealthCheckNoRec,
+		noRecursion: retries.HealthCheckNoRecursion,
 		isRetry:     true,
 	}
 

@@ -94,7 +94,7 @@ func TestWhenTheNextUpstreamIsAsked(t *testing.T) {
 func TestHealthChecksDecideWhetherAnUpstreamIsSkipped(t *testing.T) {
 	simulate(t, "skipped until it answers", func(s *simulation) {
 		p := s.pool(sequential(RetryConfig{HealthCheckInterval: time.Minute, HealthCheckDomain: "corp.example",
-			HealthCheckNoRec: true}),
+			HealthCheckNoRecursion: true}),
 			silent, second)
 		for range 3 { // after 0, 1 and 2 failed checks
 			s.want(p, "a.example.", "192.0.2.2 0", attemptTimeout)

@@ -110,9 +110,9 @@ type RetryConfig struct {
 	// FailFast makes a query fail when all upstreams are unhealthy. Otherwise a random one is tried.
 	FailFast bool
 
-	HealthCheckInterval time.Duration // the default is 500 ms
-	HealthCheckDomain   string        // name that health checks query; the default is the root
-	HealthCheckNoRec    bool          // send health checks without the RD (recursion desired) flag
+	HealthCheckInterval    time.Duration // the default is 500 ms
+	HealthCheckDomain      string        // name that health checks query; the default is the root
+	HealthCheckNoRecursion bool          // send health checks without the RD (recursion desired) flag
 }
 
 // ConnReuse limits the idle TCP and TLS connections that are kept for later queries.

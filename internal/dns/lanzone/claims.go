@@ -144,7 +144,7 @@ func (c claim) statusAddrs(s *model.Snapshot) (addrs []netip.Addr) {
 		return nil // the LAN cannot reach a ClusterIP
 	}
 
-	status, ok := s.GatewayAPI.Reported.Get(model.ObjectRef{Kind: model.KindGateway, ObjectName: c.gateway})
+	status, ok := s.GatewayAPI.ReportedStatuses.Get(model.ObjectRef{Kind: model.KindGateway, ObjectName: c.gateway})
 	if !ok {
 		return nil
 	}

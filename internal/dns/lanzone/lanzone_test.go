@@ -54,7 +54,7 @@ func gateway(name string, created int64, at, hostname string, valid bool) change
 	return func(e *model.Editor) {
 		api := e.GatewayAPI()
 		api.Gateways = api.Gateways.Set(g.Ref.ObjectName, g)
-		api.Reported = api.Reported.Set(g.Ref, &model.ReportedStatus{Addresses: strings.Fields(at)})
+		api.ReportedStatuses = api.ReportedStatuses.Set(g.Ref, &model.ReportedStatus{Addresses: strings.Fields(at)})
 	}
 }
 

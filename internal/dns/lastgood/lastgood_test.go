@@ -96,7 +96,7 @@ func TestTheNextProcessKnowsTheNamesAndTheCorefileOfTheLast(t *testing.T) {
 		}
 	}
 	first.publish(t, "web", "last")
-	first.settings.config = &model.DNSConfig{Corefile: ". {\n}\n", Custom: map[string]string{"a": "b"}}
+	first.settings.config = &model.DNSConfig{Corefile: ". {\n}\n", CustomFiles: map[string]string{"a": "b"}}
 	cancel()
 	if err := <-ended; err != nil {
 		t.Fatal(err)

@@ -147,7 +147,7 @@ func (r *responder) answerFromCluster(lookup *directive.ClusterLookup, out, requ
 // plugin has handled the query.
 func (r *responder) answerExternal(action directive.Action, out, request []byte) []byte {
 	r.counters.countQuery(externalZone, &r.query)
-	r.query.shuffleAddrs = r.block.Shuffles()
+	r.query.shuffleAddrs = r.block.ShufflesAddrs()
 
 	switch action := action.(type) {
 	case *directive.Route:
@@ -176,7 +176,7 @@ func (r *responder) answerFromPlugin(answer *directive.Reply, out, request []byt
 	}
 
 	flags := uint16(flagAA)
-	if answer.Recursive {
+	if answer.RecursionAvailable {
 		flags |= r.recursionFlag()
 	}
 	r.counters.countRcode(externalZone, answer.Rcode)

@@ -102,12 +102,14 @@ func TestNamesInRepliesAreChangedBack(t *testing.T) {
 	_, at := configured(t, directive.Settings{
 		Forward: []forward.Rule{{Zone: ".", Upstreams: []netip.AddrPort{u.Addr}}},
 		Steps: chain("", corefile.Rewrites{
-			{Match: corefile.Match{Kind: corefile.MatchPrefix, Text: "two."}, To: "one.", AnswerAuto: true, Continue: true},
+			{Match: corefile.Match{Kind: corefile.MatchPrefix, Text: "two."}, To: "one.",
+				RestoreNamesInReply: true, Continue: true},
 			{Match: corefile.Match{Kind: corefile.MatchExact, Text: "one.example"}, To: "in.test"},
-			{Match: corefile.Match{Kind: corefile.MatchSuffix, Text: ".suffix.example"}, To: ".in.test", AnswerAuto: true},
-			{Match: corefile.Match{Kind: corefile.MatchSubstring, Text: "-mid-"}, To: "-", AnswerAuto: true},
+			{Match: corefile.Match{Kind: corefile.MatchSuffix, Text: ".suffix.example"}, To: ".in.test",
+				RestoreNamesInReply: true},
+			{Match: corefile.Match{Kind: corefile.MatchSubstring, Text: "-mid-"}, To: "-", RestoreNamesInReply: true},
 			{Match: corefile.Match{Kind: corefile.MatchRegex, Text: `^(.*)\.regex\.example\.$`},
-				To: "{1}.in.test", AnswerAuto: true},
+				To: "{1}.in.test", RestoreNamesInReply: true},
 			{Match: corefile.Match{Kind: corefile.MatchSuffix, Text: ".half.example"}, To: ".in.test"},
 		}),
 	})

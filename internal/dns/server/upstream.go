@@ -37,7 +37,7 @@ func (r *responder) forwardQuery(
 	upstreamQuery := forward.Query{
 		Name:             name,
 		Type:             r.query.qtype,
-		DNSSEC:           r.query.dnssecOK,
+		DNSSECOK:         r.query.dnssecOK,
 		CheckingDisabled: r.query.flags&flagCD != 0,
 	}
 	if cached := route.Pool.LookupCache(upstreamQuery); cached != nil {
@@ -126,7 +126,7 @@ func buildForwardedReply(q *query, out []byte, answer *forward.Answer) []byte {
 // the reply. out already holds the CNAMEs that lead to the target.
 func (r *responder) forwardExternalName(out, request []byte, answer dns.Answer) []byte {
 	route := r.blocks.MatchRoute([]byte(answer.CNAMETarget))
-	r.query.shuffleAddrs = r.block.Shuffles()
+	r.query.shuffleAddrs = r.block.ShufflesAddrs()
 
 	// Decode the CNAMEs in out. Unpack reads their number from the header, so set it temporarily.
 	cnames := new(mdns.Msg)

@@ -19,9 +19,9 @@ type TraefikRoute struct {
 	// Problems are errors that make Traefik skip the route.
 	Problems []ThirdPartyProblem
 	// Caveats are reasons why Traefik may skip the route, or respond itself instead of forwarding to the backends.
-	Caveats   model.Findings
-	Unchecked []string // other parts of the route that minato does not evaluate
-	Provider  string   // a service of Traefik itself or of another provider, such as "api@internal"
+	Caveats         model.Findings
+	Unchecked       []string // other parts of the route that minato does not evaluate
+	ProviderService string   // a service of Traefik itself or of another provider, such as "api@internal"
 }
 
 // Traefik's kinds of routes.
@@ -58,7 +58,7 @@ type TraefikBackend struct {
 	Service             model.ServiceName
 	Port                uint16
 	PortName            string
-	Share               float64 // fraction of the requests; 0 for a mirror
+	RequestFraction     float64 // fraction of the requests; 0 for a mirror
 	FollowsExternalName bool    // Traefik is known to follow an ExternalName
 }
 

@@ -24,7 +24,7 @@ type Preview struct {
 func (c *Cluster) Preview(ctx context.Context, class string, policy model.IngressPolicy) (Preview, error) {
 	r := &previewReader{Cluster: c, certificate: sync.OnceValues(c.placeholderCertificate)}
 	s, _, err := source.Load(ctx, r, source.LoadOptions{
-		Components:   source.Components{Ingresses: true},
+		Components:   source.Components{ReadIngresses: true},
 		Restrictions: source.AdminRestrictions{IngressClass: class, IngressPolicy: policy},
 		// Don't list all Secrets: read only the ones that Ingresses refer to.
 		Omit: func(in source.Input) bool {

@@ -16,7 +16,7 @@ import (
 func (c *collector) convertIngresses() (ingresses []*model.Ingress) {
 	isNginxLike := func(text string) bool { return strings.Contains(text, "nginx") || strings.Contains(text, "minato") }
 	hasNginxClass := false
-	for _, class := range c.Classes {
+	for _, class := range c.IngressClasses {
 		hasNginxClass = hasNginxClass || isNginxLike(class.Controller)
 	}
 
@@ -28,7 +28,7 @@ func (c *collector) convertIngresses() (ingresses []*model.Ingress) {
 			continue
 		}
 
-		controller := c.Classes[ing.Class].Controller
+		controller := c.IngressClasses[ing.Class].Controller
 		if controller != "" && controller != ingress.ControllerName {
 			ing = convertWithoutNginxAnnotations(o)
 		}
@@ -48,7 +48,7 @@ func (c *collector) convertIngresses() (ingresses []*model.Ingress) {
 			ing.HasNginxOrgAnnotations = ing.HasNginxOrgAnnotations || strings.HasPrefix(key, "nginx.org/")
 		}
 
-		ing.Final = true // keeps the snapshot's Builder from undoing these changes
+		ing.SkipReparse = true // keeps the snapshot's Builder from undoing these changes
 		ingresses = append(ingresses, ing)
 	}
 	return ingresses

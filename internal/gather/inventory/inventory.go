@@ -37,10 +37,10 @@ type Inventory struct {
 	// support is ignored for other controllers, which may support it.
 	Snapshot          *model.Snapshot
 	Pods              *podlookup.Lookup
-	Domain            string
+	ClusterDomain     string
 	DNSService        model.ServiceName             // the Service of the cluster's DNS
 	ServiceCIDRs      []netip.Prefix                // unknown before Kubernetes 1.33
-	Classes           map[string]model.IngressClass // nil if they cannot be read
+	IngressClasses    map[string]model.IngressClass // nil if they cannot be read
 	NodesByExternalIP map[netip.Addr]netip.Addr     // maps a node's external IPs to its internal IP
 	KubeProxyConfig   string                        // kube-proxy's configuration file, if any
 	FlannelVXLAN      map[string]bool               // by node: whether it uses Flannel's VXLAN backend
@@ -92,7 +92,7 @@ type collector struct {
 func newCollector(from source.Reader, pods *podlookup.Lookup, unseen UnseenReasonFunc) *collector {
 	i := &Inventory{
 		Pods:              pods,
-		Classes:           map[string]model.IngressClass{},
+		IngressClasses:    map[string]model.IngressClass{},
 		NodesByExternalIP: map[netip.Addr]netip.Addr{},
 		FlannelVXLAN:      map[string]bool{},
 		CalicoTunnels:     map[string][]netip.Addr{},
@@ -155,7 +155,7 @@ func (c *collector) load(ctx context.Context, amend func(*source.Batch)) error {
 
 	dns := cmp.Or(s.DNS, &model.DNSConfig{})
 	c.Snapshot = c.adjustIngressProtection(s)
-	c.Domain = kube.CorefileDomain(dns.Corefile, dns.Custom)
+	c.ClusterDomain = kube.CorefileDomain(dns.Corefile, dns.CustomFiles)
 	c.DNSService = cmp.Or(c.DNSService, model.DNSService)
 
 	c.SkippedObjects = c.gateways.conversionErrors

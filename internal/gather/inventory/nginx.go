@@ -15,7 +15,7 @@ import (
 // addClass records an IngressClass. It recognizes ingress-nginx by spec.controller or by the Helm chart's label,
 // because a second installation uses a custom spec.controller.
 func (c *collector) addClass(o *networkingv1.IngressClass) {
-	c.Classes[o.Name] = model.IngressClass{
+	c.IngressClasses[o.Name] = model.IngressClass{
 		Controller: o.Spec.Controller,
 		Default:    o.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true",
 	}
@@ -46,7 +46,7 @@ func (c *collector) setIngresses(b *source.Batch) {
 // isMinatoClass reports whether minato is the controller of a class. It accepts minato's default class name even
 // without an IngressClass, because manifests rarely include one.
 func (c *collector) isMinatoClass(class string) bool {
-	controller := c.Classes[class].Controller
+	controller := c.IngressClasses[class].Controller
 	return controller == ingress.ControllerName || (controller == "" && class == source.DefaultIngressClass)
 }
 

@@ -54,7 +54,7 @@ func (c *collector) dropPartialData(b *source.Batch, account *accountReader) {
 	})
 	if !account.canReadServices("") {
 		c.LimitedToNamespaces = visible
-		c.Pods.Namespaces = visible
+		c.Pods.FallbackNamespaces = visible
 		b.Services.Replace(slices.DeleteFunc(b.Services.Sorted(),
 			func(s *source.ServiceObject) bool { return !account.canReadServices(s.Name.Namespace) }))
 	}
@@ -66,7 +66,7 @@ func (c *collector) dropPartialData(b *source.Batch, account *accountReader) {
 		b.CustomDNSConfigs.Replace(nil) // useless without the Corefile
 	}
 	if !account.canRead(source.IngressClassKind.Resource, "") {
-		c.Classes = nil
+		c.IngressClasses = nil
 	}
 	if slices.ContainsFunc(c.ForbiddenResources, IsMetalLBResource) {
 		// The MetalLB configuration is incomplete, so behave as if there were no pools.

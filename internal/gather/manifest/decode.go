@@ -76,7 +76,7 @@ func (s *Set) readDocument(d *document.Document) {
 		s.addProblems(*problem)
 		return
 	}
-	s.readObject(&object{doc: d, json: value}, d.Discovered)
+	s.readObject(&object{doc: d, json: value}, d.FoundInDirectory)
 }
 
 // readObject reads a single object, or each item of a List. The kind and apiVersion already set on o serve as defaults.

@@ -184,7 +184,7 @@ func (s *Set) reportProblem(o *object, field, reason string, warning bool) {
 	position := o.locateField(field)
 	if !warning && (strings.Contains(position.Text, "{{") || reason == document.ReasonUnrendered) {
 		reason = document.ReasonUnrendered
-		warning = o.doc.Discovered
+		warning = o.doc.FoundInDirectory
 	}
 
 	s.Problems = append(s.Problems, document.Diagnostic{

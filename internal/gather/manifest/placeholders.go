@@ -116,8 +116,9 @@ func (u *Placeholders) usedVariables() []string {
 	return slices.Compact(slices.Sorted(slices.Values(u.routingVariables)))
 }
 
-// Legend returns a line that maps the stand-ins to their variables, or nil if no variable affects connections.
-func (u *Placeholders) Legend() (entries []string) {
+// DescribeStandIns returns a line that maps the stand-ins to their variables, or nil if no variable affects
+// connections.
+func (u *Placeholders) DescribeStandIns() (entries []string) {
 	for _, written := range u.usedVariables() {
 		entries = append(entries, u.Substitute(written)+" stands for "+written)
 	}
@@ -184,7 +185,7 @@ func (u *Placeholders) substituteString(o *object, field, text string) any {
 	if configDataOrAnnotationField.MatchString(field) || pathField.MatchString(field) {
 		pattern = upperCaseVariablePattern
 	}
-	if o.doc.Discovered && lowerCaseField.MatchString(field) && !pattern.MatchString(text) {
+	if o.doc.FoundInDirectory && lowerCaseField.MatchString(field) && !pattern.MatchString(text) {
 		pattern = sedPlaceholderPattern
 	}
 

@@ -83,7 +83,7 @@ func (s *Set) podSettings(p *pod) (settings []string) {
 		return nil
 	}
 
-	for _, v := range podconfig.Values(p.Pod, configMap) {
+	for _, v := range podconfig.ContainerSettings(p.Pod, configMap) {
 		settings = append(settings, v.Name+"="+v.Text, v.Name+"="+v.Unexpanded)
 	}
 	return settings

@@ -34,7 +34,7 @@ func (c *responseCache) RoundTrip(r *http.Request) (*http.Response, error) {
 
 	c.mu.Lock()
 	// All entries expire together: the whole cache is emptied once it is MaxAge old.
-	if time.Since(c.resetAt) >= MaxAge {
+	if time.Since(c.resetAt) >= ResponseCacheTTL {
 		c.resetAt = time.Now()
 		c.responses = map[string]cachedResponse{}
 	}

@@ -28,9 +28,9 @@ import (
 )
 
 const (
-	// MaxAge is how long the Mirror caches responses for objects that it does not watch.
-	MaxAge      = 30 * time.Second
-	pingTimeout = 5 * time.Second
+	// ResponseCacheTTL is how long the Mirror caches responses for objects that it does not watch.
+	ResponseCacheTTL = 30 * time.Second
+	pingTimeout      = 5 * time.Second
 )
 
 // Mirror holds in-memory copies of a cluster's objects. It is safe for concurrent use.
@@ -55,14 +55,14 @@ func New(ctx context.Context, kubeconfig, context string) (*Mirror, error) {
 		return nil, err
 	}
 
-	direct, err := kube.NewCommandClient(cfg)
+	direct, err := kube.NewCLIClient(cfg)
 	if err != nil {
 		return nil, err
 	}
 
 	cfg = rest.CopyConfig(cfg)
 	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return &responseCache{next: next} })
-	cached, err := kube.NewCommandClient(cfg)
+	cached, err := kube.NewCLIClient(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -136,8 +136,8 @@ func (m *Mirror) Ping(ctx context.Context) error {
 	return nil
 }
 
-// Unwatched names the resources that the account may list but not watch. They are listed again once a minute.
-func (m *Mirror) Unwatched() (names []string) {
+// PolledResources names the resources that the account may list but not watch. They are listed again once a minute.
+func (m *Mirror) PolledResources() (names []string) {
 	for _, c := range m.sortedStores() {
 		if polled, _ := c.syncState(); polled {
 			names = append(names, c.scope.String())
@@ -188,7 +188,7 @@ func (m *Mirror) runStore(c *store) {
 	case apierrors.IsForbidden(c.firstListErr):
 		// Keep the failed store for MaxAge, so that callers get the error without asking the API again.
 		close(c.firstListDone)
-		_ = wake.Sleep(m.ctx, MaxAge) // remove the store afterwards, even if ctx was canceled
+		_ = wake.Sleep(m.ctx, ResponseCacheTTL) // remove the store afterwards, even if ctx was canceled
 	default:
 		// Wake the waiting callers only after the store is removed, so that their next call starts a new one.
 		defer close(c.firstListDone)

@@ -173,7 +173,7 @@ func TestAnAccountForOneNamespaceGetsThatUntilItGetsMore(t *testing.T) {
 			t.Errorf("%v, %d lists", err, lists(api))
 		}
 		everywhere.Store(true)
-		time.Sleep(MaxAge)
+		time.Sleep(ResponseCacheTTL)
 		expect(t, m, "shop", "shop/cart shop/web-1 shop/web-2")
 	})
 }
@@ -187,8 +187,8 @@ func TestWithoutTheRightToWatchItListsOnceAMinute(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		expect(t, m, "bank", "bank/new bank/web-1")
 		if err := m.Ping(t.Context()); err != nil || lists(api) != 11 ||
-			!slices.Equal(m.Unwatched(), []string{"pods in the whole cluster"}) {
-			t.Errorf("%v, %d lists, unwatched: %q", err, lists(api), m.Unwatched())
+			!slices.Equal(m.PolledResources(), []string{"pods in the whole cluster"}) {
+			t.Errorf("%v, %d lists, unwatched: %q", err, lists(api), m.PolledResources())
 		}
 	})
 }
@@ -281,7 +281,7 @@ func TestOtherAnswersAreRepeatedForAWhileButFailuresAreNot(t *testing.T) {
 			if got := ask(); got != want {
 				t.Errorf("%q, want %q", got, want)
 			}
-			time.Sleep(MaxAge / 2)
+			time.Sleep(ResponseCacheTTL / 2)
 		}
 	})
 }

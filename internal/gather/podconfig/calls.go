@@ -31,7 +31,7 @@ func (f *CallFinder) Calls(pod *corev1.Pod, configMap func(name string) *corev1.
 		f.callsByFile = map[fileKey][]facts.Call{}
 	}
 
-	values := Values(pod, configMap)
+	values := ContainerSettings(pod, configMap)
 	envPorts := findEnvPorts(values)
 
 	var calls []facts.Call

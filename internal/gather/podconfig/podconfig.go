@@ -34,9 +34,9 @@ type Value struct {
 	Text           string
 	Unexpanded     string // Text before references to variables were expanded
 	ContainerIndex int
-	// WordFields is set for commands. It maps the offset of each word in Text to the word's pod field, such as
+	// FieldByWordOffset is set for commands. It maps the offset of each word in Text to the word's pod field, such as
 	// "spec.containers[0].args[1]".
-	WordFields map[int]string
+	FieldByWordOffset map[int]string
 }
 
 // unresolvedVariable replaces a reference to a variable whose value cannot be read.
@@ -57,9 +57,9 @@ type containerReader struct {
 	variables      map[string]Value
 }
 
-// Values returns the settings of all containers of a pod, with references to variables expanded. configMap must return
-// nil for a ConfigMap that cannot be read.
-func Values(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (values []Value) {
+// ContainerSettings returns the settings of all containers of a pod, with references to variables expanded. configMap
+// must return nil for a ConfigMap that cannot be read.
+func ContainerSettings(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (values []Value) {
 	containers := slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers)
 	for i := range containers {
 		c := containerReader{
@@ -155,18 +155,18 @@ func (c containerReader) expandVariables(text string) string {
 // commandLine returns the command and its arguments as one text, because a flag and its value are often separate words.
 func (c containerReader) commandLine() Value {
 	v := Value{
-		Setting:        facts.Setting{Name: "the command of " + c.Name},
-		Kind:           KindCommand,
-		ContainerIndex: c.containerIndex,
-		WordFields:     map[int]string{},
+		Setting:           facts.Setting{Name: "the command of " + c.Name},
+		Kind:              KindCommand,
+		ContainerIndex:    c.containerIndex,
+		FieldByWordOffset: map[int]string{},
 	}
 
 	var text strings.Builder
 	words := slices.Concat(c.Command, c.Args)
 	for i, word := range words {
-		v.WordFields[text.Len()] = fmt.Sprintf("%s.command[%d]", c.fieldPath, i)
+		v.FieldByWordOffset[text.Len()] = fmt.Sprintf("%s.command[%d]", c.fieldPath, i)
 		if i >= len(c.Command) {
-			v.WordFields[text.Len()] = fmt.Sprintf("%s.args[%d]", c.fieldPath, i-len(c.Command))
+			v.FieldByWordOffset[text.Len()] = fmt.Sprintf("%s.args[%d]", c.fieldPath, i-len(c.Command))
 		}
 		text.WriteString(c.expandVariables(word) + " ")
 	}

@@ -468,7 +468,7 @@ func (s *scanner) settingAt(offset int) facts.Setting {
 	// A command's Text joins all elements of command and args. Find the element that contains the offset.
 	setting := s.Setting
 	fieldStart := 0
-	for start, field := range s.WordFields {
+	for start, field := range s.FieldByWordOffset {
 		if start <= offset && start >= fieldStart {
 			fieldStart = start
 			setting.Field = field

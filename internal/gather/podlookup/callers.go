@@ -75,9 +75,10 @@ func (p *Lookup) configMapsUsedBy(scope string, workloads []model.ObjectRef) map
 
 	used := map[model.ObjectName]*corev1.ConfigMap{}
 	namespaces := map[string]bool{}
-	// Run podconfig.Values only to learn the names of the ConfigMaps that the pods use. The ConfigMaps are read below.
+	// Run podconfig.ContainerSettings only to learn the names of the ConfigMaps that the pods use. The ConfigMaps are read
+	// below.
 	for _, w := range workloads {
-		podconfig.Values(p.newestPods[w].object, func(name string) *corev1.ConfigMap {
+		podconfig.ContainerSettings(p.newestPods[w].object, func(name string) *corev1.ConfigMap {
 			used[model.ObjectName{Namespace: w.Namespace, Name: name}] = nil
 			namespaces[w.Namespace] = true
 			return nil

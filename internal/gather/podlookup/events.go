@@ -14,9 +14,9 @@ import (
 	"minato/internal/source/kube"
 )
 
-// Warnings returns the Warning Events about an object, only the newest for each reason. Each is one line that also
+// WarningEvents returns the Warning Events about an object, only the newest for each reason. Each is one line that also
 // names the reporting component.
-func (p *Lookup) Warnings(kind string, name model.ObjectName) (texts []string) {
+func (p *Lookup) WarningEvents(kind string, name model.ObjectName) (texts []string) {
 	seen := map[string]bool{}
 	for _, e := range p.listWarningEvents(kind, name) {
 		if !seen[e.Reason] {

@@ -31,8 +31,8 @@ import (
 type Lookup struct {
 	Ctx    context.Context
 	Client kubernetes.Interface // if nil, only the objects passed to Add are known
-	// Namespaces are searched if the account may not list the pods of all namespaces.
-	Namespaces []string
+	// FallbackNamespaces are searched if the account may not list the pods of all namespaces.
+	FallbackNamespaces []string
 
 	preloaded          *objectIndex // set by Add or Preload
 	podsByQuery        map[source.Query]podList
@@ -150,7 +150,7 @@ func (p *Lookup) listPodsEverywhere(q source.Query) []model.Pod {
 		return pods
 	}
 
-	for _, namespace := range p.Namespaces {
+	for _, namespace := range p.FallbackNamespaces {
 		q.Namespace = namespace
 		inNamespace, _ := p.listPods(q)
 		pods = append(pods, inNamespace...)
@@ -184,8 +184,8 @@ func memoize[K comparable, V any](m *map[K]V, key K, compute func() V) V {
 	return v
 }
 
-// SliceOwners maps the name of each EndpointSlice in a namespace to the Service that its label names.
-func (p *Lookup) SliceOwners(namespace string) map[string]string {
+// ServicesBySliceName maps the name of each EndpointSlice in a namespace to the Service that its label names.
+func (p *Lookup) ServicesBySliceName(namespace string) map[string]string {
 	if p.preloaded != nil && p.preloaded.sliceOwners != nil {
 		return p.preloaded.sliceOwners[namespace]
 	}

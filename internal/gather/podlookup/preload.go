@@ -140,7 +140,7 @@ func (p *Lookup) Preload() {
 	}
 
 	// All lists succeeded, so adopt the results. EndpointSlices are rarely needed and were not listed; a nil map makes
-	// SliceOwners read them on demand.
+	// ServicesBySliceName read them on demand.
 	loaded.preloaded.sliceOwners = nil
 	p.preloaded = loaded.preloaded
 	p.newestPods = loaded.newestPods

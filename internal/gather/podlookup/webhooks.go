@@ -34,9 +34,9 @@ func (p *Lookup) addWebhooks(o runtime.Object) {
 		}
 		service := model.ServiceName{Namespace: s.Namespace, Name: s.Name}
 		p.webhooks[service] = append(p.webhooks[service], facts.Webhook{
-			Name:     name,
-			Port:     uint16(*cmp.Or(s.Port, new(int32(443)))),
-			Optional: failure != nil && *failure == admissionv1.Ignore,
+			Name:           name,
+			Port:           uint16(*cmp.Or(s.Port, new(int32(443)))),
+			IgnoresFailure: failure != nil && *failure == admissionv1.Ignore,
 		})
 	}
 

@@ -68,7 +68,7 @@ func (p *Lookup) NotReadyHints(pod *model.Pod) []string {
 		return nil
 	}
 	if pod.CrashedContainer == "" {
-		warnings := p.Warnings("Pod", model.ObjectName{Namespace: pod.Namespace, Name: pod.Name})
+		warnings := p.WarningEvents("Pod", model.ObjectName{Namespace: pod.Namespace, Name: pod.Name})
 		return warnings[:min(len(warnings), 1)]
 	}
 

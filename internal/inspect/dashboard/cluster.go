@@ -34,7 +34,7 @@ func NewClusterConfig(ctx context.Context, target Cluster) (Config, error) {
 	c := &cluster{Cluster: target, ctx: ctx}
 	m := target.Mirror
 	c.viewReader.read = c.readView
-	c.viewReader.maxAge = mirror.MaxAge
+	c.viewReader.maxAge = mirror.ResponseCacheTTL
 	c.pinger.read = func(ctx context.Context) (struct{}, error) { return struct{}{}, m.Ping(ctx) }
 	c.pinger.maxAge = pingInterval
 
@@ -127,7 +127,7 @@ func (c *cluster) runCheck(context.Context) (check.Report, error) {
 	defer m.mu.Unlock()
 
 	r := m.Check(c.NamespaceFilter)
-	for _, objects := range c.Mirror.Unwatched() {
+	for _, objects := range c.Mirror.PolledResources() {
 		r.NotChecked = append(r.NotChecked, "the last minute's changes of "+objects+": this account may not watch them")
 	}
 	return r, nil

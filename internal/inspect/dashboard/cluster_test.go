@@ -28,9 +28,10 @@ import (
 // agent is an imitated agent whose nftables have this error. It tracks one connection.
 func agent(failure string) podapi.Process {
 	body, _ := json.Marshal(report.Pod{EnabledComponents: []string{report.ComponentProxy}, Serving: true,
-		Components: []report.ComponentStatus{{Entry: status.Entry{Component: "nftables", Applied: 40, Error: failure}}}})
+		Components: []report.ComponentStatus{{Entry: status.Entry{Component: "nftables",
+			AppliedRevision: 40, Error: failure}}}})
 	return func(_ []string, in io.Reader, out, _ io.Writer) int {
-		fmt.Fprint(out, controlsocket.Greeting)
+		fmt.Fprint(out, controlsocket.PipeGreeting)
 		for requests := bufio.NewReader(in); ; {
 			request, err := http.ReadRequest(requests)
 			if err != nil {
@@ -39,7 +40,7 @@ func agent(failure string) podapi.Process {
 			body := body
 			if request.URL.Path == "/flows" {
 				connection, _ := json.Marshal(flow("192.0.2.1", "minato-system/minato-agent", 80))
-				body = fmt.Appendf(connection, `{"event": %q}`, report.EventEnd)
+				body = fmt.Appendf(connection, `{"event": %q}`, report.EventEndOfFlows)
 			}
 			fmt.Fprintf(out, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
 		}
@@ -100,9 +101,9 @@ func TestTheAgentsAreAskedWhereMinatoIsInstalled(t *testing.T) {
 				t.Error(diff)
 			}
 			// The agent of node3 does not run, so its connections are always missing.
-			if m, seen := state.Map, c.installed && !c.denied; (m.Basis == dashboard.MapFromFlows) != seen ||
+			if m, seen := state.Map, c.installed && !c.denied; (m.EdgeSource == dashboard.MapFromFlows) != seen ||
 				seen && (len(m.Edges) != 1 || m.Edges[0].Connections != 2) ||
-				strings.Contains(m.Problem, "node3") != c.installed {
+				strings.Contains(m.IncompleteReason, "node3") != c.installed {
 				t.Errorf("the map: %+v", m)
 			}
 			named := slices.ContainsFunc(state.NotChecked, func(s string) bool { return strings.Contains(s, "pods/exec") })

@@ -81,15 +81,16 @@ func (c Config) isRemote() bool { return c.Outage != nil }
 
 // Explanation is the response of /explain: where a connection goes, and why.
 type Explanation struct {
-	Verdict        string   `json:"verdict"`
-	Doubtful       bool     `json:"doubtful,omitempty"` // the connection is delivered, but may still fail
-	Unknown        string   `json:"unknown,omitempty"`  // missing information that could change the verdict
-	Cause          string   `json:"cause,omitempty"`    // why the connection fails or is doubtful
-	Fix            string   `json:"cure,omitempty"`
-	Text           string   `json:"text"`
-	Service        string   `json:"service,omitempty"`        // "namespace/name"
-	BackendService string   `json:"backendService,omitempty"` // for an HTTP route, its backend Service; otherwise Service
-	Addrs          []string `json:"addrs"`                    // proxies and backends that may receive the connection
+	Verdict            string `json:"verdict"`
+	IsDoubtful         bool   `json:"doubtful,omitempty"` // the connection is delivered, but may still fail
+	MissingInformation string `json:"unknown,omitempty"`  // missing information that could change the verdict
+	Cause              string `json:"cause,omitempty"`    // why the connection fails or is doubtful
+	Fix                string `json:"cure,omitempty"`
+	Text               string `json:"text"`
+	Service            string `json:"service,omitempty"` // "namespace/name"
+	// for an HTTP route, its backend Service; otherwise Service
+	BackendService string   `json:"backendService,omitempty"`
+	Addrs          []string `json:"addrs"` // proxies and backends that may receive the connection
 	Path           []Step   `json:"way"`
 	Advice         []string `json:"advice,omitempty"`
 	NotChecked     []string `json:"notChecked,omitempty"`
@@ -305,17 +306,17 @@ func (s *server) serveExplain(w http.ResponseWriter, r *http.Request) {
 	}
 
 	explanation := Explanation{
-		Verdict:        string(result.Verdict),
-		Text:           text.String(),
-		Service:        result.Service,
-		BackendService: result.Service,
-		Addrs:          []string{},
-		Path:           buildPath(result, s.Source.Current()),
-		Cause:          result.Cause,
-		Fix:            result.Fix,
-		NotChecked:     result.NotChecked.Texts(),
-		Doubtful:       result.Doubt != "",
-		Unknown:        result.Unknown.String(),
+		Verdict:            string(result.Verdict),
+		Text:               text.String(),
+		Service:            result.Service,
+		BackendService:     result.Service,
+		Addrs:              []string{},
+		Path:               buildPath(result, s.Source.Current()),
+		Cause:              result.Cause,
+		Fix:                result.Fix,
+		NotChecked:         result.NotChecked.Texts(),
+		IsDoubtful:         result.Doubt != "",
+		MissingInformation: result.MissingFact.String(),
 		// Drop the advice that repeats Cause or Fix, because the page shows those first.
 		Advice: slices.DeleteFunc(slices.Clone(result.Advice), func(line string) bool {
 			return line == result.Cause || line == result.Fix || line == result.Cause+": "+result.Fix

@@ -237,7 +237,7 @@ func TestChangesComeAsTheyHappen(t *testing.T) {
 	}
 	c.Board.Report("", "addresses", 1, errors.New("no pool")) // must be noticed without a new revision
 	second := next()
-	if len(second.ClusterComponents) == 0 && second.Checked { // the end of the first check is a change too
+	if len(second.ClusterComponents) == 0 && second.HasCheckResult { // the end of the first check is a change too
 		second = next()
 	}
 	if len(second.ClusterComponents) != 1 || second.ClusterComponents[0].Error != "no pool" {

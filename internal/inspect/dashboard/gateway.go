@@ -88,7 +88,7 @@ func addGateways(out *State, s *model.Snapshot, checked findings, f filter) {
 	add := func(ref model.ObjectRef, listed Ingress, matches bool) {
 		listed.Health = checked.otherKinds[ref]
 		if listed.Broken {
-			out.Broken++
+			out.BrokenCount++
 		}
 		if matches {
 			out.Ingresses = append(out.Ingresses, listed)

@@ -15,13 +15,13 @@ const maxFindings = 10
 
 // Health holds the findings of the last check for one object.
 type Health struct {
-	Broken   bool    `json:"broken,omitempty"`
-	Rank     int     `json:"rank,omitempty"` // position of the object's worst finding in the report, from 1; 0 if none
-	Findings []Cause `json:"findings,omitempty"`
+	Broken   bool      `json:"broken,omitempty"`
+	Rank     int       `json:"rank,omitempty"` // position of the object's worst finding in the report, from 1; 0 if none
+	Findings []Finding `json:"findings,omitempty"`
 }
 
-// Cause is one finding about an object. If Broken is false, the configuration looks like a mistake but may work.
-type Cause struct {
+// Finding is one finding about an object. If Broken is false, the configuration looks like a mistake but may work.
+type Finding struct {
 	Reason string `json:"reason"`
 	Advice string `json:"advice,omitempty"` // the check's first suggestion
 	Broken bool   `json:"broken,omitempty"`
@@ -55,7 +55,7 @@ func (h Health) worstReason() string {
 // forPort narrows a Service's Health to the findings that affect connections to one port. external is true for
 // connections to an address other than the ClusterIP.
 func (h Health) forPort(svc *model.Service, portIndex int, external bool) Health {
-	return h.withoutFindings(func(f Cause) bool {
+	return h.withoutFindings(func(f Finding) bool {
 		// Findings about external addresses and external clients do not affect connections to the ClusterIP.
 		if f.code == model.AddressMissing || f.code == model.AddressUnreachable || f.code == model.AddressConflict {
 			return !external
@@ -71,7 +71,7 @@ func (h Health) forPort(svc *model.Service, portIndex int, external bool) Health
 	})
 }
 
-func (h Health) withoutFindings(drop func(Cause) bool) Health {
+func (h Health) withoutFindings(drop func(Finding) bool) Health {
 	if !slices.ContainsFunc(h.Findings, drop) {
 		return h
 	}
@@ -81,7 +81,7 @@ func (h Health) withoutFindings(drop func(Cause) bool) Health {
 		return Health{}
 	}
 
-	h.Broken = slices.ContainsFunc(h.Findings, func(f Cause) bool { return f.Broken })
+	h.Broken = slices.ContainsFunc(h.Findings, func(f Finding) bool { return f.Broken })
 	return h
 }
 
@@ -97,7 +97,7 @@ type findings struct {
 // serviceHealth returns the Health of a Service. The check may be older than the snapshot, so a "no endpoints" finding
 // is dropped if every port has a ready endpoint by now.
 func (f findings) serviceHealth(s *model.Service) Health {
-	return f.services[s.Name].withoutFindings(func(f Cause) bool {
+	return f.services[s.Name].withoutFindings(func(f Finding) bool {
 		return f.code == model.NoEndpoints && serviceReadiness(s).allPortsReady()
 	})
 }
@@ -141,7 +141,7 @@ func (h Health) withFinding(f check.Entry, rank int) Health {
 	h.Rank = cmp.Or(h.Rank, rank)
 	h.Broken = h.Broken || broken
 	if len(h.Findings) < maxFindings {
-		h.Findings = append(h.Findings, Cause{
+		h.Findings = append(h.Findings, Finding{
 			Reason:    f.Reason,
 			Advice:    cmp.Or(f.Advice...),
 			Broken:    broken,

@@ -28,12 +28,12 @@ const (
 
 // Map is the graph of connections that a page draws. Its lists are sorted by ID.
 type Map struct {
-	Basis        MapSource `json:"basis"`
-	Problem      string    `json:"problem,omitempty"` // why connections may be missing
-	Boxes        []*Box    `json:"boxes"`
-	Edges        []*Edge   `json:"edges"`
-	OmittedBoxes int       `json:"moreBoxes,omitempty"` // boxes that pass the filter but exceed the limit
-	OmittedEdges int       `json:"moreEdges,omitempty"`
+	EdgeSource       MapSource `json:"basis"`
+	IncompleteReason string    `json:"problem,omitempty"` // why connections may be missing
+	Boxes            []*Box    `json:"boxes"`
+	Edges            []*Edge   `json:"edges"`
+	OmittedBoxes     int       `json:"moreBoxes,omitempty"` // boxes that pass the filter but exceed the limit
+	OmittedEdges     int       `json:"moreEdges,omitempty"`
 }
 
 // Box is a vertex of a Map: the external clients, an Ingress, a Gateway, a workload, or a Service together with its
@@ -82,16 +82,16 @@ func (o Outcome) compare(other Outcome) int {
 
 // buildMap builds the cluster's graph and returns the part of it that passes the filter and fits the limits.
 func (s *server) buildMap(snapshot *model.Snapshot, checked findings, f filter) Map {
-	m := Map{Basis: MapFromObjects}
+	m := Map{EdgeSource: MapFromObjects}
 	recorded := traffic{}
 	if last := s.traffic.last.Load(); last != nil {
 		recorded = last.value
-		m.Problem = last.value.incompleteReason
+		m.IncompleteReason = last.value.incompleteReason
 		if recorded.hasListedFlows {
-			m.Basis = MapFromFlows
+			m.EdgeSource = MapFromFlows
 		}
 	} else if s.Flows != nil {
-		m.Basis = MapLoading
+		m.EdgeSource = MapLoading
 	}
 
 	g := newGraph(snapshot, checked, f, recorded)

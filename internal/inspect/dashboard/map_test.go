@@ -147,8 +147,8 @@ func TestTheMapJoinsWorkloadsAndNotPods(t *testing.T) {
 			"Pod debug > Service web passes", "Service web > Service api passes", "nodes > Service web passes",
 			"other pods > Service web passes", "outside > Service web passes")
 		want := dashboard.Query{From: "pod/default/cart-a", To: "web.default:80", Namespace: "default"}
-		if e := m.Edges[1]; m.Basis != dashboard.MapFromFlows || !e.Observed || e.Connections != 2 || e.Query != want {
-			s.t.Errorf("%s: %+v", m.Basis, e)
+		if e := m.Edges[1]; m.EdgeSource != dashboard.MapFromFlows || !e.Observed || e.Connections != 2 || e.Query != want {
+			s.t.Errorf("%s: %+v", m.EdgeSource, e)
 		}
 	})
 }
@@ -259,7 +259,7 @@ func TestWithoutFlowsTheMapHasTheWaysFromOutsideAndSaysWhy(t *testing.T) {
 		s.err = errors.New("no right to exec")
 		m := s.expect("", "Ingress shop > Service gone fails", "Ingress shop > Service web passes",
 			"Ingress unserved > Service api passes", "outside > Ingress shop passes", "outside > Ingress unserved fails")
-		if m.Basis != dashboard.MapFromObjects || m.Problem != "no right to exec" ||
+		if m.EdgeSource != dashboard.MapFromObjects || m.IncompleteReason != "no right to exec" ||
 			m.Edges[0].Query.To != "http://shop.example/gone" {
 			s.t.Errorf("%+v, %+v", m, m.Edges[0])
 		}
@@ -302,8 +302,10 @@ func TestAFloodOfConnectionsIsBoundedAndHidesNoFailure(t *testing.T) {
 			State: flows.Denied, Backend: netip.MustParseAddrPort("10.1.0.4:8080"), Packets: 1})
 		m := s.look("").Map
 		if len(m.Boxes) != dashboard.MaxBoxes || len(m.Edges) != dashboard.MaxEdges ||
-			len(m.Boxes)+m.OmittedBoxes != 103 || len(m.Edges)+m.OmittedEdges != dashboard.MaxLinks+1 || m.Problem == "" {
-			s.t.Errorf("%d+%d boxes, %d+%d edges, %q", len(m.Boxes), m.OmittedBoxes, len(m.Edges), m.OmittedEdges, m.Problem)
+			len(m.Boxes)+m.OmittedBoxes != 103 || len(m.Edges)+m.OmittedEdges != dashboard.MaxLinks+1 ||
+			m.IncompleteReason == "" {
+			s.t.Errorf("%d+%d boxes, %d+%d edges, %q", len(m.Boxes), m.OmittedBoxes, len(m.Edges),
+				m.OmittedEdges, m.IncompleteReason)
 		}
 		if !slices.ContainsFunc(m.Boxes, func(b *dashboard.Box) bool { return b.Name == "zebra" }) ||
 			!slices.ContainsFunc(m.Edges, func(e *dashboard.Edge) bool { return e.Outcome == dashboard.Fails }) {
@@ -340,7 +342,7 @@ func TestACardNeverContradictsItsFindings(t *testing.T) {
 			s.broken(c.code, "Service", "card", "")
 			state := s.look("text=card")
 			if got := state.Services[0]; got.Readiness != c.readiness || got.Broken != c.broken ||
-				got.Working != c.working || state.Broken != len(got.Findings) {
+				got.Working != c.working || state.BrokenCount != len(got.Findings) {
 				t.Errorf("%s: %+v", c.name, got)
 			}
 		})
@@ -392,7 +394,7 @@ func TestTheMapLeavesOutTheCopiedPathsOfACanary(t *testing.T) {
 		}
 		s.snapshot = s.snapshot.Edit(func(e *model.Editor) {
 			e.SetIngress(storefront("main", "api", nil))
-			e.SetIngress(storefront("next", "api-canary", &model.Canary{Weight: 10, Total: 100}))
+			e.SetIngress(storefront("next", "api-canary", &model.Canary{Weight: 10, WeightTotal: 100}))
 		})
 
 		s.expect("", "Ingress main > Service api passes", "Ingress main > Service web passes",

@@ -31,18 +31,19 @@ const (
 // Step is one row in the drawing of a connection, such as "backend". Its Places are alternatives: the connection goes
 // through one of them.
 type Step struct {
-	Role          string  `json:"role"` // source, name, entry node, address, Ingress proxy, Gateway, route, backend or end
-	Places        []Place `json:"places"`
-	OmittedPlaces int     `json:"more,omitempty"` // number of nodes that are not listed
+	// source, name, entry node, address, Ingress proxy, Gateway, route, backend or end
+	Role          string      `json:"role"`
+	Places        []NodeGroup `json:"places"`
+	OmittedPlaces int         `json:"more,omitempty"` // number of nodes that are not listed
 }
 
-// Place is one node within a Step, with the Stops on that node.
-type Place struct {
-	Caption      string  `json:"caption,omitempty"`
-	Hop          bool    `json:"hop,omitempty"` // the connection comes from another node
-	Outcome      Outcome `json:"outcome"`       // the best outcome among the Stops
-	Stops        []Stop  `json:"stops"`
-	OmittedStops int     `json:"more,omitempty"` // number of Stops that are not listed
+// NodeGroup is one node within a Step, with the Stops on that node.
+type NodeGroup struct {
+	Caption            string  `json:"caption,omitempty"`
+	ComesFromOtherNode bool    `json:"hop,omitempty"` // the connection comes from another node
+	Outcome            Outcome `json:"outcome"`       // the best outcome among the Stops
+	Stops              []Stop  `json:"stops"`
+	OmittedStops       int     `json:"more,omitempty"` // number of Stops that are not listed
 }
 
 // Stop is one element that a connection may pass through, such as a pod or a route.
@@ -87,7 +88,7 @@ func buildPath(r explain.Result, s *model.Snapshot) []Step {
 	last := len(b.steps) - 1
 	switch {
 	case r.Verdict != explain.Delivered:
-		allExcluded := !slices.ContainsFunc(b.steps[last].Places, func(p Place) bool { return p.Outcome != Excluded })
+		allExcluded := !slices.ContainsFunc(b.steps[last].Places, func(p NodeGroup) bool { return p.Outcome != Excluded })
 		b.addStep("end", newStop(Fails, string(r.Verdict), r.Reason))
 		if allExcluded { // no endpoint of the last Step is reached, so the verdict goes above that Step
 			b.steps[last], b.steps[last+1] = b.steps[last+1], b.steps[last]
@@ -114,11 +115,11 @@ func (b *pathBuilder) addConnection(r explain.Result, toProxy bool) {
 		return
 	}
 	if !toProxy {
-		b.addStepByNode("backend", endpointStops(r.Backends, r.Excluded, plainEndpoints, r.Pinned))
+		b.addStepByNode("backend", endpointStops(r.Backends, r.Excluded, plainEndpoints, r.AffinityPin))
 		return
 	}
 
-	b.addStepByNode("Ingress proxy", endpointStops(r.Backends, r.Excluded, proxyEndpoints, r.Pinned))
+	b.addStepByNode("Ingress proxy", endpointStops(r.Backends, r.Excluded, proxyEndpoints, r.AffinityPin))
 	request := r.HTTP
 	if request == nil {
 		return
@@ -140,7 +141,7 @@ func (b *pathBuilder) addGateway(r explain.Result) {
 	unused := r.Excluded
 	// For HTTP, r.Backends are the Gateway's proxies, and the real backends are in r.HTTP.
 	if r.HTTP != nil {
-		b.addStepByNode("proxy", endpointStops(backends, unused, plainEndpoints, r.Pinned))
+		b.addStepByNode("proxy", endpointStops(backends, unused, plainEndpoints, r.AffinityPin))
 		backends = r.HTTP.Backends
 		unused = r.HTTP.Excluded
 	}
@@ -159,15 +160,15 @@ func (b *pathBuilder) addGateway(r explain.Result) {
 }
 
 func (b *pathBuilder) addStep(role string, s Stop) {
-	p := Place{Outcome: s.Outcome, Stops: []Stop{s}}
+	p := NodeGroup{Outcome: s.Outcome, Stops: []Stop{s}}
 	if s.node != "" {
-		p.Hop = b.needsHop(s.node)
-		if p.Hop {
+		p.ComesFromOtherNode = b.needsHop(s.node)
+		if p.ComesFromOtherNode {
 			p.Caption = "hop to " + s.node
 		}
 		b.currentNodes = []string{s.node}
 	}
-	b.steps = append(b.steps, Step{Role: role, Places: []Place{p}})
+	b.steps = append(b.steps, Step{Role: role, Places: []NodeGroup{p}})
 }
 
 // needsHop reports whether the connection may have to leave its current node to reach the given node.
@@ -211,8 +212,8 @@ func (b *pathBuilder) addStepByNode(role string, stops []Stop) {
 }
 
 // newPlace groups the stops on one node. Its caption says whether the connection stays on the node or hops to it.
-func (b *pathBuilder) newPlace(node string, stops []Stop) Place {
-	p := Place{
+func (b *pathBuilder) newPlace(node string, stops []Stop) NodeGroup {
+	p := NodeGroup{
 		Outcome:      stops[0].Outcome,
 		Stops:        stops[:min(len(stops), maxStops)],
 		OmittedStops: max(0, len(stops)-maxStops),
@@ -221,12 +222,12 @@ func (b *pathBuilder) newPlace(node string, stops []Stop) Place {
 		p.Outcome = Passes
 	}
 
-	p.Hop = node != "" && p.Outcome != Excluded && b.needsHop(node)
+	p.ComesFromOtherNode = node != "" && p.Outcome != Excluded && b.needsHop(node)
 	switch {
 	case node == "": // the node is unknown, so there is no caption
 	case p.Outcome == Excluded || len(b.currentNodes) == 0:
 		p.Caption = "on " + node
-	case !p.Hop:
+	case !p.ComesFromOtherNode:
 		p.Caption = "stays on " + node
 	case slices.Contains(b.currentNodes, node):
 		p.Caption = "stays on or hops to " + node
@@ -238,8 +239,8 @@ func (b *pathBuilder) newPlace(node string, stops []Stop) Place {
 
 // entryStop describes the node at which the connection enters the Service.
 func entryStop(r explain.Result) Stop {
-	service := model.PrefixIfNotEmpty("Service ", r.Service) + model.PrefixIfNotEmpty(", its ", r.Kind) +
-		model.PrefixIfNotEmpty(", policy ", r.Policy)
+	service := model.PrefixIfNotEmpty("Service ", r.Service) + model.PrefixIfNotEmpty(", its ", r.FrontendKind) +
+		model.PrefixIfNotEmpty(", policy ", r.TrafficPolicy)
 	if r.UsesDSR() {
 		service += ", direct server return"
 	}

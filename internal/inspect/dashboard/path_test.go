@@ -78,7 +78,7 @@ func TestTheWayOfAConnection(t *testing.T) {
 			[]string{"source: [the LAN]", "entry node: [node1]",
 				"backend: stays on node1[a, b, c, +1] hop to node2[e] hop to node9[!z] +1", "end: [doubtful]"}},
 		{"session affinity",
-			explain.Result{From: lan, Node: "node1", Verdict: delivered, Pinned: &explain.AffinityPin{Backend: pinned.Addr},
+			explain.Result{From: lan, Node: "node1", Verdict: delivered, AffinityPin: &explain.AffinityPin{Backend: pinned.Addr},
 				Backends: []explain.Backend{to("a", "node1"), pinned}},
 			[]string{"source: [the LAN]", "entry node: [node1]", "backend: on node1[-a] hop to node2[b]"}},
 		{"minato's proxies behind their Service",

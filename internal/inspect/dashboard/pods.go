@@ -9,8 +9,8 @@ import (
 
 // ClientPods lists the pods that the user can choose as the client of a connection to explain.
 type ClientPods struct {
-	Pods     []Pod `json:"pods"`
-	Matching int   `json:"matching"` // number of pods that match the search text; at most MaxPods are listed
+	Pods         []Pod `json:"pods"`
+	MatchingPods int   `json:"matching"` // number of pods that match the search text; at most MaxPods are listed
 }
 
 // Pod is one entry of ClientPods.
@@ -58,7 +58,7 @@ func listClientPods(s *model.Snapshot, pods []model.Pod, f filter) ClientPods {
 		})
 		sorted = append(sorted, rank...)
 	}
-	return ClientPods{Pods: sorted[:min(len(sorted), MaxPods)], Matching: len(sorted)}
+	return ClientPods{Pods: sorted[:min(len(sorted), MaxPods)], MatchingPods: len(sorted)}
 }
 
 // anyLabelContains reports whether one of the pod's labels, written as "key=value", contains text.

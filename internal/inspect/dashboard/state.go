@@ -34,8 +34,8 @@ type State struct {
 
 	Ingresses         []Ingress `json:"ingresses"`
 	MatchingIngresses int       `json:"matchingIngresses"`   // includes those beyond MaxIngresses, which are not listed
-	Checked           bool      `json:"checked"`             // the first check has finished
-	Broken            int       `json:"broken"`              // number of broken Services and Ingresses
+	HasCheckResult    bool      `json:"checked"`             // the first check has finished
+	BrokenCount       int       `json:"broken"`              // number of broken Services and Ingresses
 	NotChecked        []string  `json:"notChecked"`          // the parts of the cluster that could not be checked
 	Remote            bool      `json:"remote,omitempty"`    // the cluster is read through a kubeconfig
 	Namespace         string    `json:"namespace,omitempty"` // if set, only this namespace is listed
@@ -48,9 +48,9 @@ type State struct {
 
 // Namespace summarizes a namespace that has Services or broken objects.
 type Namespace struct {
-	Name     string `json:"name"`
-	Services int    `json:"services"`
-	Broken   int    `json:"broken,omitempty"` // number of broken objects of any kind
+	Name         string `json:"name"`
+	ServiceCount int    `json:"services"`
+	BrokenCount  int    `json:"broken,omitempty"` // number of broken objects of any kind
 }
 
 // Service is one Service with its addresses and endpoints.
@@ -80,12 +80,12 @@ type Frontend struct {
 
 // Backend is one endpoint, with all its ports.
 type Backend struct {
-	Addr  netip.Addr `json:"addr"`
-	Ports []uint16   `json:"ports"`
-	Pod   string     `json:"pod,omitempty"` // "namespace/name"
-	Node  string     `json:"node,omitempty"`
-	State string     `json:"state"`           // "ready", "terminating" or "not ready"
-	Proxy bool       `json:"proxy,omitempty"` // the endpoint is an Ingress or Gateway proxy
+	Addr    netip.Addr `json:"addr"`
+	Ports   []uint16   `json:"ports"`
+	Pod     string     `json:"pod,omitempty"` // "namespace/name"
+	Node    string     `json:"node,omitempty"`
+	State   string     `json:"state"`           // "ready", "terminating" or "not ready"
+	IsProxy bool       `json:"proxy,omitempty"` // the endpoint is an Ingress or Gateway proxy
 }
 
 // Node is one node with the status of its components.
@@ -104,7 +104,7 @@ type Component struct {
 	Error           string `json:"error,omitempty"`
 	Note            string `json:"note,omitempty"`   // a warning that does not count as a failure
 	Since           int64  `json:"since"`            // Unix seconds
-	Behind          bool   `json:"behind,omitempty"` // healthy, but has not applied the newest snapshot yet
+	IsLagging       bool   `json:"behind,omitempty"` // healthy, but has not applied the newest snapshot yet
 }
 
 // buildState builds a State from the current snapshot, the component status and the last check. It lists the Services
@@ -133,7 +133,7 @@ func (s *server) buildState(f filter) State {
 		out.NotChecked = append(out.NotChecked, "all Services and Ingresses: "+last.err.Error())
 	} else if last != nil {
 		checked = last.value
-		out.Checked = true
+		out.HasCheckResult = true
 		out.NotChecked = append(out.NotChecked, checked.notChecked...)
 	}
 
@@ -153,9 +153,9 @@ func listNamespaces(snapshot *model.Snapshot, checked findings, only string) []N
 		n := byName[name]
 		if (only == "" || name == only) && (services > 0 || h.Broken) {
 			n.Name = name
-			n.Services += services
+			n.ServiceCount += services
 			if h.Broken {
-				n.Broken++
+				n.BrokenCount++
 			}
 			byName[name] = n
 		}
@@ -189,7 +189,7 @@ func (s *server) addServices(out *State, snapshot *model.Snapshot, checked findi
 		if h := checked.serviceHealth(svc); h.Rank != 0 {
 			health[svc] = h
 			if h.Broken {
-				out.Broken++
+				out.BrokenCount++
 			}
 		}
 
@@ -223,7 +223,7 @@ func addIngresses(out *State, snapshot *model.Snapshot, checked findings, f filt
 		}
 		health := checked.ingresses[i.Name]
 		if health.Broken {
-			out.Broken++
+			out.BrokenCount++
 		}
 		if listed, ok := searchIngress(i, f.text); ok {
 			listed.Health = health
@@ -242,7 +242,7 @@ func (s *server) addNodes(out *State, snapshot *model.Snapshot) {
 	byNode := map[string][]Component{}
 	if s.Board != nil {
 		for _, e := range s.Board.Entries() {
-			byNode[e.Node] = append(byNode[e.Node], newComponent(e, e.Applied < snapshot.Revision))
+			byNode[e.Node] = append(byNode[e.Node], newComponent(e, e.AppliedRevision < snapshot.Revision))
 		}
 	}
 
@@ -269,12 +269,12 @@ func (s *server) addNodes(out *State, snapshot *model.Snapshot) {
 func newComponent(e status.Entry, behind bool) Component {
 	return Component{
 		Name:            e.Component,
-		AppliedRevision: e.Applied,
-		SeenRevision:    e.Seen,
+		AppliedRevision: e.AppliedRevision,
+		SeenRevision:    e.AttemptedRevision,
 		Error:           e.Error,
 		Note:            e.Note,
 		Since:           e.Since.Unix(),
-		Behind:          behind && e.Error == "",
+		IsLagging:       behind && e.Error == "",
 	}
 }
 
@@ -333,12 +333,12 @@ func (c Config) describeService(svc *model.Service, conflicts []string) Service 
 			indexByAddr[b.Addr.Addr()] = i
 			if i < MaxBackends {
 				out.Backends = append(out.Backends, Backend{
-					Addr:  b.Addr.Addr(),
-					Ports: []uint16{},
-					Pod:   b.Pod,
-					Node:  b.NodeName,
-					State: backendState(b),
-					Proxy: svc.Name == model.IngressService || svc.GatewayUID != "",
+					Addr:    b.Addr.Addr(),
+					Ports:   []uint16{},
+					Pod:     b.Pod,
+					Node:    b.NodeName,
+					State:   backendState(b),
+					IsProxy: svc.Name == model.IngressService || svc.GatewayUID != "",
 				})
 			}
 		}

@@ -52,15 +52,16 @@ func TestTheWorstComeFirstEvenIfTheirNamesAreBeyondTheLimit(t *testing.T) {
 		"x false [{odd port  false}]", "a-000 false []"}, first); diff != "" {
 		t.Error(diff)
 	}
-	if i := got.Ingresses[0]; got.Broken != 3 || i.Name != "x" || !i.Broken || len(got.Ingresses) != dashboard.MaxIngresses {
-		t.Errorf("%d broken, %d Ingresses, first %+v", got.Broken, len(got.Ingresses), i)
+	if i := got.Ingresses[0]; got.BrokenCount != 3 || i.Name != "x" || !i.Broken ||
+		len(got.Ingresses) != dashboard.MaxIngresses {
+		t.Errorf("%d broken, %d Ingresses, first %+v", got.BrokenCount, len(got.Ingresses), i)
 	}
 }
 
 func TestAFailedCheckDoesNotLookLikeAHealthyCluster(t *testing.T) {
 	c := config(model.EmptySnapshot(), nil)
 	c.Check = func(context.Context) (check.Report, error) { return check.Report{}, errors.New("no API") }
-	if got := ask[dashboard.State](t, dashboard.Handler(c), "/state"); got.Checked ||
+	if got := ask[dashboard.State](t, dashboard.Handler(c), "/state"); got.HasCheckResult ||
 		!slices.Equal(got.NotChecked, []string{"all Services and Ingresses: no API"}) {
 		t.Errorf("%+v", got)
 	}

@@ -8,8 +8,8 @@ import (
 
 // BGPRouting lists the nodes to which routers may send a connection, because they advertise its address by BGP.
 type BGPRouting struct {
-	Entries  []EntryNode    `json:"entries"`
-	Excluded []ExcludedNode `json:"notBy,omitempty"`
+	EntryNodes []EntryNode    `json:"entries"`
+	Excluded   []ExcludedNode `json:"notBy,omitempty"`
 	// OnLAN is true if the trace follows the layer 2 announcement (ARP or NDP) of the address instead of a BGP route.
 	OnLAN bool `json:"onLAN,omitempty"`
 }
@@ -58,7 +58,7 @@ func (r *BGPRouting) UsableEntries() []EntryNode {
 	if r == nil {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(r.Entries), func(e EntryNode) bool {
+	return slices.DeleteFunc(slices.Clone(r.EntryNodes), func(e EntryNode) bool {
 		return !e.HasSession(SessionUp) && !e.HasSession(SessionUnknown)
 	})
 }
@@ -70,5 +70,5 @@ func (r *Result) HasMultipleEntryNodes() bool {
 
 // DependsOnEntryNode reports whether the set of backends depends on which node the router chooses.
 func (r *Result) DependsOnEntryNode() bool {
-	return r.Policy == model.Local.String() && r.HasMultipleEntryNodes() && !r.UsesDSR()
+	return r.TrafficPolicy == model.Local.String() && r.HasMultipleEntryNodes() && !r.UsesDSR()
 }

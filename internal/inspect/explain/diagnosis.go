@@ -10,13 +10,13 @@ import (
 
 // Diagnosis returns the root cause of the failure or the doubt, with its fix.
 func (r *Result) Diagnosis() model.Finding {
-	return model.Finding{Code: r.Code, Cause: r.Object, Text: r.Cause, Fix: r.Fix}
+	return model.Finding{Code: r.Code, Cause: r.ObjectAtFault, Text: r.Cause, Fix: r.Fix}
 }
 
 // SetDiagnosis replaces the diagnosis.
 func (r *Result) SetDiagnosis(d model.Finding) {
 	r.Code = d.Code
-	r.Object = d.Cause
+	r.ObjectAtFault = d.Cause
 	r.Cause = d.Text
 	r.Fix = d.Fix
 }
@@ -26,7 +26,7 @@ func (r *Result) SetDiagnosis(d model.Finding) {
 func (r *Result) SetRootCause(cause model.Finding) {
 	if r.Cause == "" && r.Fix == "" {
 		cause.Code = cmp.Or(cause.Code, r.Code)
-		cause.Cause = cmp.Or(cause.Cause, r.Object)
+		cause.Cause = cmp.Or(cause.Cause, r.ObjectAtFault)
 		r.SetDiagnosis(cause)
 	}
 }
@@ -56,20 +56,22 @@ func (r *Result) AddDoubtWithoutAdvice(doubt model.Finding) {
 // Fails reports whether the verdict is known, and is a failure.
 func (r *Result) Fails() bool { return r.Verdict != "" && r.Verdict != Delivered }
 
-// RecordUnknown records a missing fact that could change the verdict. The finding's fix tells the user how to check it.
-// Only the first one is kept.
-func (r *Result) RecordUnknown(unknown model.Finding) { r.Unknown = cmp.Or(r.Unknown, unknown) }
+// RecordMissingFact records a missing fact that could change the verdict. The finding's fix tells the user how to check
+// it. Only the first one is kept.
+func (r *Result) RecordMissingFact(unknown model.Finding) {
+	r.MissingFact = cmp.Or(r.MissingFact, unknown)
+}
 
-// ClearUnknown clears r.Unknown once a probe has shown the real verdict. If the verdict is "delivered", the text stays
-// in r.Doubt, because the missing fact may explain why some probes failed.
-func (r *Result) ClearUnknown() {
-	if r.Fix == r.Unknown.Fix {
+// ClearMissingFact clears r.Unknown once a probe has shown the real verdict. If the verdict is "delivered", the text
+// stays in r.Doubt, because the missing fact may explain why some probes failed.
+func (r *Result) ClearMissingFact() {
+	if r.Fix == r.MissingFact.Fix {
 		r.Fix = ""
 	}
-	if r.Fails() && r.Doubt == r.Unknown.Text {
+	if r.Fails() && r.Doubt == r.MissingFact.Text {
 		r.Doubt = ""
 	}
-	r.Unknown = model.Finding{}
+	r.MissingFact = model.Finding{}
 }
 
 // Finalize fills in Certain and the missing parts of the diagnosis. For a failure, Cause defaults to Reason, and Fix to
@@ -77,8 +79,8 @@ func (r *Result) ClearUnknown() {
 // credentials.
 func (r *Result) Finalize() {
 	// Report a missing fact as the doubt, in place of any other.
-	r.AddDoubtWithoutAdvice(r.Unknown)
-	r.Doubt = cmp.Or(r.Unknown.Text, r.Doubt)
+	r.AddDoubtWithoutAdvice(r.MissingFact)
+	r.Doubt = cmp.Or(r.MissingFact.Text, r.Doubt)
 	r.Certain = r.Doubt == ""
 
 	switch {
@@ -103,7 +105,7 @@ func (r *Result) redactCredentials() {
 	r.Notes = redact.Texts(r.Notes)
 	r.Advice = redact.Texts(r.Advice)
 
-	texts := []*string{&r.Reason, &r.Doubt, &r.Cause, &r.Fix, &r.Unknown.Text, &r.Unknown.Fix}
+	texts := []*string{&r.Reason, &r.Doubt, &r.Cause, &r.Fix, &r.MissingFact.Text, &r.MissingFact.Fix}
 	r.NotChecked = slices.Clone(r.NotChecked)
 	for i := range r.NotChecked {
 		texts = append(texts, &r.NotChecked[i].Text, &r.NotChecked[i].Fix)
@@ -114,7 +116,7 @@ func (r *Result) redactCredentials() {
 		texts = append(texts, &r.HTTP.Route)
 	}
 	if r.Gateway != nil {
-		r.Gateway.Location = redact.URL(r.Gateway.Location)
+		r.Gateway.RedirectLocation = redact.URL(r.Gateway.RedirectLocation)
 		r.Gateway.ReportedConditions = redact.Texts(r.Gateway.ReportedConditions)
 	}
 

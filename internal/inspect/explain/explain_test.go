@@ -60,7 +60,7 @@ func world(t testing.TB, data []byte, silent ...string) explain.World {
 		Snapshot: snapshot, Names: table.View(), ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
 		LANClient:    machine{},
 		ProxyService: model.ServiceName{Namespace: "kube-system", Name: "minato-ingress"},
-		DNSService:   model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}, LocalDNS: true,
+		DNSService:   model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}, HasNodeLocalDNS: true,
 		Pods: api{podsOf(t, data), policiesOf(t, data)},
 		ResolveUpstream: func(name string) ([]netip.Addr, error) {
 			switch name {
@@ -207,8 +207,8 @@ func (p pods) PodsOnNode(node string) (on []model.Pod) {
 	return on
 }
 
-// SliceOwners returns two slices whose names resemble the Service "lost", but whose labels do not name it.
-func (p pods) SliceOwners(string) map[string]string {
+// ServicesBySliceName returns two slices whose names resemble the Service "lost", but whose labels do not name it.
+func (p pods) ServicesBySliceName(string) map[string]string {
 	return map[string]string{"lost-1": "", "lost-2": "lots", "web-1": "web"}
 }
 

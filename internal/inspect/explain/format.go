@@ -51,8 +51,8 @@ func SummarizeAddrs(addrs []netip.Addr) string { return plural.List(model.String
 // SummarizeList formats a list, truncated to MaxAddrs entries. It returns "none" for an empty list.
 func SummarizeList(items []string) string { return cmp.Or(plural.List(items, MaxAddrs), "none") }
 
-// JoinFirst joins the first three items and counts the rest, as in "a, b, c and 2 more".
-func JoinFirst(items []string, separator string) string {
+// JoinFirstThree joins the first three items and counts the rest, as in "a, b, c and 2 more".
+func JoinFirstThree(items []string, separator string) string {
 	const maxItems = 3
 	if len(items) <= maxItems {
 		return strings.Join(items, separator)

@@ -59,7 +59,7 @@ func TestTheVerdictIsThatOfTheKernel(t *testing.T) {
 			if node != "node1" || f.Addr != planned.Addr {
 				t.Errorf("asked %s for %s", node, f.Addr)
 			}
-			return explain.KernelState{ObservedFrontend: c.held, Counted: explain.Counters{Forwarded: 12, Dropped: 3}}
+			return explain.KernelState{ObservedFrontend: c.held, Counters: explain.Counters{Forwarded: 12, Dropped: 3}}
 		}}
 		r, err := trace.Explain(w, q)
 		if err != nil {

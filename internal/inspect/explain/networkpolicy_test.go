@@ -282,7 +282,7 @@ func TestNetworkPolicies(t *testing.T) {
 				return
 			}
 			fix := r.NetworkPolicies
-			if local = fix.NeedsLocalPolicy; tt.noFix+fix.NoFixReason != "" {
+			if local = fix.ServiceNeedingLocalPolicy; tt.noFix+fix.NoFixReason != "" {
 				if tt.noFix == "" || !strings.Contains(r.Fix, tt.noFix) || fix.SuggestedYAML != "" ||
 					strings.Contains(text, "YAML") {
 					t.Errorf("want no policy, because of %q", tt.noFix)

@@ -22,13 +22,13 @@ const FromAPIServer = "apiserver"
 
 // Origin is the place where the connection starts.
 type Origin struct {
-	Kind    string     `json:"kind"` // pod, node, or lan
-	Name    string     `json:"name,omitempty"`
-	Addr    netip.Addr `json:"address,omitzero"`
-	Node    string     `json:"node,omitempty"` // the node whose dataplane handles the connection first; empty on the LAN
-	Assumed bool       `json:"assumed,omitempty"`
-	// APIServer is true if the client is the API server. If Name is empty, it runs outside the cluster.
-	APIServer bool `json:"apiServer,omitempty"`
+	Kind     string     `json:"kind"` // pod, node, or lan
+	Name     string     `json:"name,omitempty"`
+	Addr     netip.Addr `json:"address,omitzero"`
+	Node     string     `json:"node,omitempty"` // the node whose dataplane handles the connection first; empty on the LAN
+	IsAnyPod bool       `json:"assumed,omitempty"`
+	// IsAPIServer is true if the client is the API server. If Name is empty, it runs outside the cluster.
+	IsAPIServer bool `json:"apiServer,omitempty"`
 
 	Namespace string     `json:"-"` // the pod's namespace
 	Pod       *model.Pod `json:"-"` // set if the pod was read from the API
@@ -56,7 +56,7 @@ func NodeOrigin(n *model.Node) Origin {
 }
 
 func (o Origin) String() string {
-	if o.Assumed {
+	if o.IsAnyPod {
 		return o.ShortString() + " (change with --from)"
 	}
 	return o.ShortString()
@@ -70,9 +70,9 @@ func (o Origin) ShortString() string {
 // ClientName describes the client for use in a sentence, such as "pod default/web" or "the LAN".
 func (o Origin) ClientName() string {
 	switch {
-	case o.APIServer:
+	case o.IsAPIServer:
 		return "the API server" + model.PrefixIfNotEmpty(" through ", o.Name)
-	case o.Assumed:
+	case o.IsAnyPod:
 		return "any pod in namespace " + o.Namespace
 	case o.Kind == FromLAN && o.Name == "":
 		return o.Addr.String()
@@ -90,7 +90,7 @@ func (o Origin) ClientName() string {
 func (o Origin) Location() string {
 	var parts []string
 	switch {
-	case (o.Kind == FromLAN || o.APIServer) && o.Name == "":
+	case (o.Kind == FromLAN || o.IsAPIServer) && o.Name == "":
 		return "outside the cluster"
 	case o.Kind == FromNode && o.Name != o.Node:
 		parts = append(parts, "in the network of "+o.Node)
@@ -108,7 +108,7 @@ func (o Origin) Location() string {
 // FlagValue returns the value of --from that names the origin.
 func (o Origin) FlagValue() string {
 	switch {
-	case o.APIServer:
+	case o.IsAPIServer:
 		return FromAPIServer
 	case o.Kind == FromLAN && o.Name != "":
 		return FromLAN

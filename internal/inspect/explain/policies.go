@@ -19,8 +19,9 @@ type PolicyReport struct {
 	Enforced      bool             `json:"enforced"` // false: the decisions do not change the verdict
 	Decisions     []PolicyDecision `json:"decisions"`
 	SuggestedYAML string           `json:"allow,omitempty"` // NetworkPolicies that would allow the connection, as YAML
-	// NeedsLocalPolicy names a Service that needs externalTrafficPolicy: Local in addition to the suggested policies.
-	NeedsLocalPolicy string `json:"localTrafficPolicy,omitempty"`
+	// ServiceNeedingLocalPolicy names a Service that needs externalTrafficPolicy: Local in addition to the suggested
+	// policies.
+	ServiceNeedingLocalPolicy string `json:"localTrafficPolicy,omitempty"`
 	// NextObstacle describes what would still block the connection after the suggested changes.
 	NextObstacle string `json:"next,omitempty"`
 	// NoFixReason says why no policy is suggested for a denied connection.
@@ -71,7 +72,7 @@ func (d PolicyDecision) describe() string {
 	}
 
 	text := fmt.Sprintf("%s from %s to %s at %d/%s: ", d.Direction, d.From, to, d.Port, d.Protocol)
-	policies := JoinFirst(d.Policies, ", ")
+	policies := JoinFirstThree(d.Policies, ", ")
 	allow := "allows"
 	if len(d.Policies) > 1 {
 		allow = "allow"
@@ -89,5 +90,5 @@ func (d PolicyDecision) describe() string {
 	if len(d.Rules) == 0 {
 		return fmt.Sprintf("%s%s, which %s no %s", text, policies, allow, d.Direction)
 	}
-	return fmt.Sprintf("%s%s, which %s it only %s", text, policies, allow, JoinFirst(d.Rules, ", or "))
+	return fmt.Sprintf("%s%s, which %s it only %s", text, policies, allow, JoinFirstThree(d.Rules, ", or "))
 }

@@ -26,14 +26,14 @@ func (p *Probe) HasHTTPStatus() bool {
 
 // ProbeStep is the outcome of one step of a Probe.
 type ProbeStep struct {
-	Step    string `json:"step"` // name, address, backend, http or proxy
-	Target  string `json:"target"`
-	Pod     string `json:"pod,omitempty"`
-	Node    string `json:"node,omitempty"`
-	Outcome string `json:"outcome"`
-	Detail  string `json:"detail,omitempty"`
-	Status  int    `json:"status,omitempty"`  // the HTTP status code
-	Differs bool   `json:"differs,omitempty"` // the outcome contradicts the calculated one
+	Step                  string `json:"step"` // name, address, backend, http or proxy
+	Target                string `json:"target"`
+	Pod                   string `json:"pod,omitempty"`
+	Node                  string `json:"node,omitempty"`
+	Outcome               string `json:"outcome"`
+	Detail                string `json:"detail,omitempty"`
+	Status                int    `json:"status,omitempty"`  // the HTTP status code
+	ContradictsPrediction bool   `json:"differs,omitempty"` // the outcome contradicts the calculated one
 	// Listening lists the listening sockets of a pod that refused the connection. It is nil if they were not read.
 	Listening []netip.AddrPort `json:"listening,omitzero"`
 }
@@ -57,11 +57,11 @@ type ClientTarget struct {
 	// proxy's URL, without credentials.
 	HTTPProxy  *url.URL
 	IsInstance bool // the cluster was started by `minato up`, so it has no kube-proxy and no cloud provider
-	H2C        bool // the port that the client connects to is declared for gRPC or HTTP/2 without TLS
+	ExpectsH2C bool // the port that the client connects to is declared for gRPC or HTTP/2 without TLS
 	// SignInLoop is set if the proxy redirects clients to a sign-in page that itself requires signing in.
 	SignInLoop model.Finding
-	// Forbidden explains a 403 response that the Ingress's source IP allowlist or denylist may cause.
-	Forbidden model.Finding
+	// SourceRangeDenial explains a 403 response that the Ingress's source IP allowlist or denylist may cause.
+	SourceRangeDenial model.Finding
 	// TLSRedirectIngress returns the Ingress that redirects the plain HTTP form of the URL to HTTPS, or "" if none does.
 	// The field may be nil.
 	TLSRedirectIngress func() string

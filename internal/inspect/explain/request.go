@@ -212,7 +212,7 @@ func (r *Result) FailAfterRedirect(to *url.URL, next Result) {
 	r.SetVerdict(next.Verdict, next.Code, "after the redirect to %s: %s", ShortenURL(to.String()), next.Reason)
 	r.Fault = FaultRedirect
 	r.Doubt = next.Doubt
-	r.Unknown = next.Unknown
+	r.MissingFact = next.MissingFact
 	r.Advice = next.Advice
 	r.SetDiagnosis(next.Diagnosis())
 	if next.NetworkPolicies != nil {

@@ -47,26 +47,27 @@ func (r Result) ExitCode(strict bool) int {
 
 // Result is a complete explanation.
 type Result struct {
-	To       string         `json:"to"`
-	From     Origin         `json:"from"`
-	Protocol string         `json:"protocol"`
-	Revision uint64         `json:"revision"`
-	Lookup   *Lookup        `json:"lookup,omitempty"`
-	Addr     netip.AddrPort `json:"address,omitzero"`
-	Service  string         `json:"service,omitempty"`
-	Kind     string         `json:"kind,omitempty"` // the kind of frontend
-	Port     string         `json:"port,omitempty"` // name of the Service's port
+	To           string         `json:"to"`
+	From         Origin         `json:"from"`
+	Protocol     string         `json:"protocol"`
+	Revision     uint64         `json:"revision"`
+	Lookup       *Lookup        `json:"lookup,omitempty"`
+	Addr         netip.AddrPort `json:"address,omitzero"`
+	Service      string         `json:"service,omitempty"`
+	FrontendKind string         `json:"kind,omitempty"` // the kind of frontend
+	PortName     string         `json:"port,omitempty"` // name of the Service's port
 	// Node is the node that chooses the backend and performs NAT.
-	Node     string            `json:"node,omitempty"`
-	Scope    string            `json:"scope,omitempty"`
-	Policy   string            `json:"policy,omitempty"`
-	BGP      *BGPRouting       `json:"bgp,omitempty"` // set for external connections to an address advertised by BGP
-	Backends []Backend         `json:"backends,omitempty"`
-	Pinned   *AffinityPin      `json:"pinned,omitempty"` // set if session affinity fixes the backend
-	Excluded []ExcludedBackend `json:"leftOut,omitempty"`
-	HTTP     *Request          `json:"http,omitempty"`    // set if an Ingress or Gateway proxy serves the request
-	Gateway  *GatewayPath      `json:"gateway,omitempty"` // set if the connection reaches a Gateway or targets a route
-	Counters *Counters         `json:"counted,omitempty"` // from the node's kernel
+	Node          string            `json:"node,omitempty"`
+	Scope         string            `json:"scope,omitempty"`
+	TrafficPolicy string            `json:"policy,omitempty"`
+	BGP           *BGPRouting       `json:"bgp,omitempty"` // set for external connections to an address advertised by BGP
+	Backends      []Backend         `json:"backends,omitempty"`
+	AffinityPin   *AffinityPin      `json:"pinned,omitempty"` // set if session affinity fixes the backend
+	Excluded      []ExcludedBackend `json:"leftOut,omitempty"`
+	HTTP          *Request          `json:"http,omitempty"` // set if an Ingress or Gateway proxy serves the request
+	// set if the connection reaches a Gateway or targets a route
+	Gateway  *GatewayPath `json:"gateway,omitempty"`
+	Counters *Counters    `json:"counted,omitempty"` // from the node's kernel
 	// KernelDifferences lists where the node's kernel state differs from the desired state.
 	KernelDifferences []string     `json:"kernel,omitempty"`
 	Notes             []string     `json:"notes,omitempty"`
@@ -78,9 +79,9 @@ type Result struct {
 	NetworkPolicies *PolicyReport `json:"networkPolicies,omitempty"`
 	// Doubt says why the real connection may not behave as the verdict says, for all backends or for some.
 	Doubt string `json:"doubt,omitempty"`
-	// Unknown is set if the Doubt is caused by a missing fact, such as an object that was not read.
-	Unknown model.Finding `json:"-"`
-	Certain bool          `json:"certain"` // there is no Doubt
+	// MissingFact is set if the Doubt is caused by a missing fact, such as an object that was not read.
+	MissingFact model.Finding `json:"-"`
+	Certain     bool          `json:"certain"` // there is no Doubt
 	// NotChecked lists what could still make the real connection differ from the verdict.
 	NotChecked model.Findings `json:"notChecked,omitempty"`
 	Verdict    Verdict        `json:"verdict"`
@@ -90,8 +91,8 @@ type Result struct {
 	// Redirects lists the URLs to which the client is redirected, in order.
 	Redirects []string `json:"redirects,omitempty"`
 	// Code classifies the Cause. Object is the Kubernetes object at fault, and may be empty.
-	Code   model.Code      `json:"code,omitempty"`
-	Object model.ObjectRef `json:"-"`
+	Code          model.Code      `json:"code,omitempty"`
+	ObjectAtFault model.ObjectRef `json:"-"`
 	// Cause is the root cause of a failure or of the Doubt, in one short sentence. It equals Reason or Doubt if that
 	// already names the root cause.
 	Cause string `json:"cause,omitempty"`
@@ -117,7 +118,7 @@ type Lookup struct {
 	// name.
 	ExternalName string     `json:"-"`
 	DNSDown      bool       `json:"-"` // the cluster's DNS has no ready backend
-	Chosen       netip.Addr `json:"chosen,omitzero"`
+	ChosenAddr   netip.Addr `json:"chosen,omitzero"`
 }
 
 // LookupStep is one queried name with its answer.
@@ -184,10 +185,10 @@ type Request struct {
 
 	RewrittenPath string            `json:"-"` // the path sent to backends, if the rule rewrites it
 	Ingress       model.IngressName `json:"-"` // the Ingress that defines Route, for the dashboard
-	Traefik       bool              `json:"-"`
+	IsTraefik     bool              `json:"-"`
 	// Source and Field locate Route in its manifest. They are only set for Traefik routes.
-	Source model.ObjectRef `json:"-"`
-	Field  string          `json:"-"`
+	Source        model.ObjectRef `json:"-"`
+	ManifestField string          `json:"-"`
 }
 
 // ProxyName names the proxy that forwards the request, for use in a sentence.
@@ -195,7 +196,7 @@ func (r Result) ProxyName() string {
 	if r.Gateway != nil {
 		return "the Gateway"
 	}
-	if r.HTTP != nil && r.HTTP.Traefik {
+	if r.HTTP != nil && r.HTTP.IsTraefik {
 		return "Traefik"
 	}
 	return "the Ingress proxy"
@@ -204,8 +205,8 @@ func (r Result) ProxyName() string {
 // Headline returns the verdict with its reason, as one sentence. Its first word tells whether the verdict is certain.
 func (r Result) Headline() string {
 	switch {
-	case r.Unknown.Text != "":
-		return "unknown: " + r.Unknown.Text
+	case r.MissingFact.Text != "":
+		return "unknown: " + r.MissingFact.Text
 	case r.Doubt != "":
 		return "probably " + r.CalculatedHeadline() + "; but " + r.Doubt
 	}
@@ -224,8 +225,8 @@ func (r Result) CalculatedHeadline() string {
 	switch {
 	case r.Reason != "":
 		return string(r.Verdict) + ": " + r.Reason
-	case r.Pinned != nil:
-		return fmt.Sprintf("%s: to %s, which the client keeps by session affinity", r.Verdict, r.Pinned.Backend)
+	case r.AffinityPin != nil:
+		return fmt.Sprintf("%s: to %s, which the client keeps by session affinity", r.Verdict, r.AffinityPin.Backend)
 	}
 	return fmt.Sprintf("%s: %s", r.Verdict, r.ArrivalText())
 }

@@ -53,8 +53,8 @@ type LANClient interface {
 // WorkloadSource provides Events, logs and settings of workloads. They explain why a pod is missing or not ready, and
 // which addresses it calls.
 type WorkloadSource interface {
-	// Warnings returns the warning Events that controllers have recorded for an object.
-	Warnings(kind string, name model.ObjectName) []string
+	// WarningEvents returns the warning Events that controllers have recorded for an object.
+	WarningEvents(kind string, name model.ObjectName) []string
 	// BackendFailures returns the backend failures that proxies have reported for a route, newest first.
 	BackendFailures(route model.ObjectRef) []model.BackendFailure
 	// NotReadyHints returns hints from the log and the Events of a pod that is not ready.
@@ -86,7 +86,7 @@ func (NopSource) Refuses(netip.Addr) (bool, error)                       { retur
 func (NopSource) NextHop(netip.Addr) netip.Addr                          { return netip.Addr{} }
 func (NopSource) BlocksClient(_, _ netip.Addr) bool                      { return false }
 func (NopSource) UsesHTTPProxy(*url.URL) bool                            { return false }
-func (NopSource) Warnings(string, model.ObjectName) []string             { return nil }
+func (NopSource) WarningEvents(string, model.ObjectName) []string        { return nil }
 func (NopSource) BackendFailures(model.ObjectRef) []model.BackendFailure { return nil }
 func (NopSource) NotReadyHints(*model.Pod) []string                      { return nil }
 func (NopSource) Callers(string) []facts.Caller                          { return nil }
@@ -94,22 +94,22 @@ func (NopSource) PlaceholderPods(string) []model.Pod                     { retur
 
 // Frontend is the key by which a node's dataplane looks up a connection.
 type Frontend struct {
-	Service  model.ServiceName
-	Scope    model.Scope
-	Addr     netip.AddrPort
-	Protocol model.Protocol
-	NodePort bool
+	Service    model.ServiceName
+	Scope      model.Scope
+	Addr       netip.AddrPort
+	Protocol   model.Protocol
+	IsNodePort bool
 }
 
 // KernelState holds a node's nftables rules and counters for one frontend, and the session affinity of one client.
 type KernelState struct {
 	nftables.ObservedFrontend
-	Pin     AffinityPin             `json:"Pin"` // its Backend is invalid if there is no affinity
-	Counted Counters                `json:"Counted"`
-	Old     []model.DrainingBackend `json:"Old,omitempty"` // draining backends of the whole Service
+	Pin              AffinityPin             `json:"Pin"` // its Backend is invalid if there is no affinity
+	Counters         Counters                `json:"Counted"`
+	DrainingBackends []model.DrainingBackend `json:"Old,omitempty"` // draining backends of the whole Service
 	// Node is the node as its in-cluster agent sees it, including the proxy settings. It is nil under `minato up`.
-	Node   *model.Node `json:"Node"`
-	Direct *DSR        `json:"Direct,omitempty"` // nil if the agent does not support direct server return
+	Node *model.Node `json:"Node"`
+	DSR  *DSR        `json:"Direct,omitempty"` // nil if the agent does not support direct server return
 }
 
 // Counters holds the kernel's counts of new connections for one Service port and traffic policy.

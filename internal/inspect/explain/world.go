@@ -33,21 +33,21 @@ type World struct {
 	VisibleNamespaces []string
 	// NodesUnreadable is true if the account cannot read Nodes. Their labels decide which nodes advertise an address.
 	NodesUnreadable bool
-	// AgentsAnnounce is true if minato's agents announce the load balancer IPs. They then report through Nodes if an IP
-	// fits no interface of its node.
-	AgentsAnnounce bool
+	// AgentsAnnounceAddresses is true if minato's agents announce the load balancer IPs. They then report through Nodes if
+	// an IP fits no interface of its node.
+	AgentsAnnounceAddresses bool
 	// UnreadReason says why an object that is not in the snapshot may exist anyway, or returns "". For manifests, it
 	// answers only for Namespaces. It may be nil.
 	UnreadReason func(model.ObjectRef) (why string)
 	// Assumptions holds the guesses that were needed to read Gateways and routes, such as a Gateway that is not visible.
 	Assumptions map[model.ObjectRef]facts.Assumption
 
-	Names          NameResolver
-	Zone           dns.Zone          // the cluster's DNS zone; its Domain defaults to cluster.local
-	DNSService     model.ServiceName // Service of the cluster's DNS
-	LocalDNS       bool              // every node answers queries to the DNS Service locally
-	NodeSearchPath []string          // the search domains in the nodes' resolv.conf, which pods inherit
-	Corefile       Corefile
+	Names           NameResolver
+	Zone            dns.Zone          // the cluster's DNS zone; its Domain defaults to cluster.local
+	DNSService      model.ServiceName // Service of the cluster's DNS
+	HasNodeLocalDNS bool              // every node answers queries to the DNS Service locally
+	NodeSearchPath  []string          // the search domains in the nodes' resolv.conf, which pods inherit
+	Corefile        Corefile
 	// ResolveUpstream resolves an external name through the cluster's DNS, as a pod would. If it returns neither an
 	// address nor an error, the name does not exist. If the field is nil, no external name exists.
 	ResolveUpstream func(name string) ([]netip.Addr, error)
@@ -62,8 +62,8 @@ type World struct {
 	NodeAddrByExternalIP map[netip.Addr]netip.Addr
 	// ProxySettings configures the service proxy on the nodes. nil means the settings of `minato up`.
 	ProxySettings *model.KubeProxySettings
-	// IPTables is true if the service proxy is kube-proxy in iptables mode.
-	IPTables bool
+	// UsesIPTablesMode is true if the service proxy is kube-proxy in iptables mode.
+	UsesIPTablesMode bool
 
 	// ProxyService is the Service of the Ingress proxies, which also answer at ports 80 and 443 of nodes. If it is empty,
 	// another controller serves the Ingresses.
@@ -77,9 +77,9 @@ type World struct {
 	PoliciesEnforced bool
 	// PolicyEngine is the state of the policy engine of `minato up`. nil means another engine, whose details are unknown.
 	PolicyEngine *netpol.EngineState
-	// Denials returns the connections that PolicyEngine recently denied. It may be nil.
-	Denials    func() (all []netpol.Denial, missed []string)
-	ThirdParty facts.ThirdPartyObjects
+	// RecentPolicyDenials returns the connections that PolicyEngine recently denied. It may be nil.
+	RecentPolicyDenials func() (all []netpol.Denial, missed []string)
+	ThirdParty          facts.ThirdPartyObjects
 	// IsInstance is true if the cluster was started by `minato up`, where no other controller enforces policies.
 	IsInstance bool
 	// FlannelVXLAN is the set of nodes known to reach pods on other nodes through Flannel's VXLAN tunnel.
@@ -128,8 +128,8 @@ type PodSource interface {
 	// read.
 	SelectedPods(namespace, selector string) (pods []model.Pod, known bool)
 	PodsOnNode(node string) []model.Pod
-	// SliceOwners maps the name of each EndpointSlice in a namespace to its kubernetes.io/service-name label.
-	SliceOwners(namespace string) map[string]string
+	// ServicesBySliceName maps the name of each EndpointSlice in a namespace to its kubernetes.io/service-name label.
+	ServicesBySliceName(namespace string) map[string]string
 	NetworkPolicies(namespace string) []model.NetworkPolicy // "" means all namespaces
 	Webhooks(model.ServiceName) []facts.Webhook
 	// NamespaceLabels returns the labels of a namespace. known is false if they cannot be read.

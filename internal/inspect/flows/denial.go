@@ -21,18 +21,18 @@ const (
 // because the kernel does not record them for denied packets.
 func FromDenial(d netpol.Denial, mode netpol.Mode) Flow {
 	f := Flow{
-		Node:       d.Node,
-		Protocol:   d.Protocol.String(),
-		Client:     netip.AddrPortFrom(d.From, 0),
-		ClientPod:  d.FromPod,
-		Backend:    d.To,
-		BackendPod: d.ToPod,
-		SeenAs:     d.From,
-		State:      Denied,
-		TTLSeconds: d.TTLSeconds,
-		Direction:  string(d.Direction),
-		Policies:   d.Policies,
-		Packets:    d.Packets,
+		Node:             d.Node,
+		Protocol:         d.Protocol.String(),
+		Client:           netip.AddrPortFrom(d.From, 0),
+		ClientPod:        d.FromPod,
+		Backend:          d.To,
+		BackendPod:       d.ToPod,
+		TranslatedClient: d.From,
+		State:            Denied,
+		TTLSeconds:       d.TTLSeconds,
+		Direction:        string(d.Direction),
+		Policies:         d.Policies,
+		Packets:          d.Packets,
 	}
 	if !slices.Contains([]model.Protocol{model.TCP, model.UDP, model.SCTP}, d.Protocol) {
 		f.Protocol = "icmp"

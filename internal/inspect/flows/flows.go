@@ -20,14 +20,14 @@ import (
 
 // ConntrackEntry is a connection in the kernel's connection tracking.
 type ConntrackEntry struct {
-	Protocol   model.Protocol
-	Client, To netip.AddrPort // source and destination of the first packet
-	Backend    netip.AddrPort // source of the replies
-	SeenAs     netip.AddrPort // the client, as the backend sees it
-	State      string
-	TTLSeconds int
-	Closed     bool // closed by the client or the backend
-	DSR        bool // the node uses direct server return for the destination To
+	Protocol         model.Protocol
+	Client, To       netip.AddrPort // source and destination of the first packet
+	Backend          netip.AddrPort // source of the replies
+	TranslatedClient netip.AddrPort // the client, as the backend sees it
+	State            string
+	TTLSeconds       int
+	Closed           bool // closed by the client or the backend
+	UsesDSR          bool // the node uses direct server return for the destination To
 
 	// Service and Ending are set only if State is Ended. The Service is stored by name, because its address may belong to
 	// another Service by now.
@@ -40,21 +40,22 @@ const Ended = "ended"
 
 // Flow is a connection to a Service. Its JSON is the output of `minato flows -o json`.
 type Flow struct {
-	Event       string         `json:"event,omitempty"` // new or end; only while watching
-	Node        string         `json:"node"`            // the node that tracks and translates the connection
-	Protocol    string         `json:"protocol"`
-	Client      netip.AddrPort `json:"client"`
-	ClientPod   string         `json:"clientPod,omitempty"` // namespace/name, if the client is a pod
-	Service     string         `json:"service"`
-	Kind        string         `json:"kind"` // the type of the frontend, such as ClusterIP
-	Frontend    netip.AddrPort `json:"frontend"`
-	Backend     netip.AddrPort `json:"backend,omitzero"` // absent if the address is not translated
-	BackendPod  string         `json:"backendPod,omitempty"`
-	BackendNode string         `json:"backendNode,omitempty"`
-	SeenAs      netip.Addr     `json:"seenAs"` // the client's address as the backend sees it
-	State       string         `json:"state"`
-	TTLSeconds  int            `json:"leftSeconds"` // until the kernel forgets the connection, if no more packets come
-	Reason      string         `json:"reason"`
+	Event            string         `json:"event,omitempty"` // new or end; only while watching
+	Node             string         `json:"node"`            // the node that tracks and translates the connection
+	Protocol         string         `json:"protocol"`
+	Client           netip.AddrPort `json:"client"`
+	ClientPod        string         `json:"clientPod,omitempty"` // namespace/name, if the client is a pod
+	Service          string         `json:"service"`
+	Kind             string         `json:"kind"` // the type of the frontend, such as ClusterIP
+	Frontend         netip.AddrPort `json:"frontend"`
+	Backend          netip.AddrPort `json:"backend,omitzero"` // absent if the address is not translated
+	BackendPod       string         `json:"backendPod,omitempty"`
+	BackendNode      string         `json:"backendNode,omitempty"`
+	TranslatedClient netip.Addr     `json:"seenAs"` // the client's address as the backend sees it
+	State            string         `json:"state"`
+	// until the kernel forgets the connection, if no more packets come
+	TTLSeconds int    `json:"leftSeconds"`
+	Reason     string `json:"reason"`
 
 	EndReason model.CloseReason `json:"endReason,omitempty"` // why minato has closed the connection, or is about to
 
@@ -148,15 +149,15 @@ func (x *Index) Lookup(n *model.Node, entry ConntrackEntry) (flow Flow, ok bool)
 	}
 
 	flow = Flow{
-		Node:       n.Name,
-		Protocol:   entry.Protocol.String(),
-		Client:     entry.Client,
-		Service:    f.service.Name.String(),
-		Kind:       f.Kind.String(),
-		Frontend:   entry.To,
-		SeenAs:     entry.SeenAs.Addr(),
-		State:      entry.State,
-		TTLSeconds: entry.TTLSeconds,
+		Node:             n.Name,
+		Protocol:         entry.Protocol.String(),
+		Client:           entry.Client,
+		Service:          f.service.Name.String(),
+		Kind:             f.Kind.String(),
+		Frontend:         entry.To,
+		TranslatedClient: entry.TranslatedClient.Addr(),
+		State:            entry.State,
+		TTLSeconds:       entry.TTLSeconds,
 	}
 
 	flow.ClientPod = x.podNames[entry.Client.Addr()]
@@ -182,8 +183,8 @@ func (x *Index) Lookup(n *model.Node, entry ConntrackEntry) (flow Flow, ok bool)
 	flow.Reason = x.explainBackend(f, n, scope, entry)
 	flow.Connection = model.Connection{
 		Service:          f.service.Name,
-		Via:              f.Frontend,
-		TranslatedClient: entry.SeenAs,
+		ServiceFrontend:  f.Frontend,
+		TranslatedClient: entry.TranslatedClient,
 		BackendKey:       model.BackendKey{Backend: entry.Backend, Protocol: entry.Protocol},
 	}
 	return flow, true
@@ -218,7 +219,7 @@ func (x *Index) explainBackend(f frontend, n *model.Node, scope model.Scope, ent
 	switch {
 	case len(c.sourceRanges) > 0 && !model.PrefixesContain(c.sourceRanges, entry.Client.Addr()):
 		return state + " spec.loadBalancerSourceRanges now excludes the client"
-	case c.backends[entry.Backend] && entry.DSR && scope == model.Outside:
+	case c.backends[entry.Backend] && entry.UsesDSR && scope == model.Outside:
 		return c.reason + "; direct server return"
 	case c.backends[entry.Backend]:
 		return c.reason
@@ -252,7 +253,7 @@ func chooseBackends(f frontend, n *model.Node, scope model.Scope) *backendChoice
 	if f.service.SessionAffinity > 0 {
 		parts = append(parts, "session affinity "+f.service.SessionAffinity.String())
 	}
-	if sel.Fallback {
+	if sel.UsesTerminating {
 		parts = append(parts, "no ready endpoints, so terminating ones are used")
 	}
 

@@ -43,9 +43,9 @@ func tracked(t testing.TB, s string) flows.ConntrackEntry {
 	at := func(i int) netip.AddrPort { return netip.MustParseAddrPort(f[i]) }
 	x := flows.ConntrackEntry{Protocol: map[string]model.Protocol{"tcp": model.TCP, "udp": model.UDP}[f[0]], Client: at(1),
 		To: at(2), State: "established", TTLSeconds: 9}
-	x.Backend, x.SeenAs = x.To, x.Client
+	x.Backend, x.TranslatedClient = x.To, x.Client
 	if f[3] != "-" {
-		x.Backend, x.SeenAs = at(3), at(4)
+		x.Backend, x.TranslatedClient = at(3), at(4)
 	}
 	return x
 }
@@ -80,7 +80,7 @@ func TestFlowSaysWhereAConnectionGoesAndWhy(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f, ok := all.Lookup(s.NodeByName(c.node), tracked(t, c.tracked))
 			got := fmt.Sprintf("%s to %s %s at %s on %s seen as %s: %s", f.ClientPod, f.Service, f.Kind, f.BackendPod,
-				f.BackendNode, f.SeenAs, f.Reason)
+				f.BackendNode, f.TranslatedClient, f.Reason)
 			if ok != (c.want != "") || ok && got != c.want {
 				t.Errorf("\ngot:  %s (%t)\nwant: %s", got, ok, c.want)
 			}

@@ -110,8 +110,8 @@ func (t *TableWriter) writeRow(r row) error {
 
 func (f Flow) tableRow() row {
 	reason := f.Reason
-	if f.Backend.IsValid() && f.SeenAs != f.Client.Addr() {
-		reason += "; seen as " + f.SeenAs.String()
+	if f.Backend.IsValid() && f.TranslatedClient != f.Client.Addr() {
+		reason += "; seen as " + f.TranslatedClient.String()
 	}
 
 	return row{

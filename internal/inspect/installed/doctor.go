@@ -264,7 +264,7 @@ func (c *Cluster) checkEveryNodeHasAgent(ctx context.Context, f *findings, s Sta
 // checkNodeKernels examines the kernels of the nodes whose agents have answered.
 func (c *Cluster) checkNodeKernels(ctx context.Context, f *findings, nodes []node) {
 	differences, errs := c.diffNodes(ctx, nodes)
-	machines := make([]report.Machine, len(nodes))
+	machines := make([]report.NodeNetwork, len(nodes))
 	machineErrs := make([]error, len(nodes))
 	forEachParallel(len(nodes), func(i int) { machines[i], machineErrs[i] = c.fetchMachineReport(ctx, nodes[i]) })
 
@@ -328,8 +328,8 @@ func (c *Cluster) checkNodeKernels(ctx context.Context, f *findings, nodes []nod
 		"raise net.netfilter.nf_conntrack_max there", conntrackFull.lines()...)
 }
 
-func (c *Cluster) fetchMachineReport(ctx context.Context, n node) (report.Machine, error) {
-	return getNodeJSON[report.Machine](ctx, c, n, "/inspect/"+report.InspectMachine, nil, c.Timeout)
+func (c *Cluster) fetchMachineReport(ctx context.Context, n node) (report.NodeNetwork, error) {
+	return getNodeJSON[report.NodeNetwork](ctx, c, n, "/inspect/"+report.InspectMachine, nil, c.Timeout)
 }
 
 // prefixLines prepends prefix to every line, in place.

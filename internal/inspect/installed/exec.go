@@ -42,7 +42,7 @@ func (c *Cluster) dialPod(ctx context.Context, _, address string) (net.Conn, err
 		Pod:       name,
 		Container: container,
 		Argv:      []string{controlsocket.PodBinary, "--" + controlsocket.PodFlag},
-	}.Dial(ctx, controlsocket.Greeting)
+	}.Dial(ctx, controlsocket.PipeGreeting)
 	if err == nil {
 		return conn, err
 	}

@@ -28,7 +28,7 @@ type AgentNotes struct {
 
 // Annotate adds the agents' notes to r, if the explained connection passes through a node's Service proxy.
 func (a AgentNotes) Annotate(r *explain.Result) {
-	if r.Policy == "" {
+	if r.TrafficPolicy == "" {
 		return
 	}
 	r.Notes = append(r.Notes, a.notes...)
@@ -98,7 +98,7 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 	if agentReport.Serves(report.ComponentLoadBalancer) {
 		w.Nodes = reader
 		reader.runsLoadBalancer = true
-		w.AgentsAnnounce = true
+		w.AgentsAnnounceAddresses = true
 		pools, _ := getJSON[*report.Pools](ctx, c, agent, "/inspect/"+report.InspectPools,
 			url.Values{"bgp": {"true"}}, c.Timeout)
 		if pools != nil { // nil unless the pools come from a ConfigMap and the agent answered
@@ -113,7 +113,7 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 
 	w.Nodes = reader
 	reader.runsProxy = true
-	w.IPTables = false
+	w.UsesIPTablesMode = false
 
 	machine, err := c.fetchMachineReport(ctx, node{name: agent.Node, agents: []Pod{agent}})
 	if err != nil {
@@ -124,7 +124,7 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 		notes.notes = append(notes.notes, fmt.Sprintf("kube-proxy has rules on %s too; if they see a connection first, they "+
 			"translate it, and minato does not count it", agent.Node))
 	} else {
-		w.ProxySettings = &machine.Proxy
+		w.ProxySettings = &machine.ProxySettings
 	}
 	return notes
 }
@@ -212,7 +212,7 @@ func (n *nodeReader) KernelState(
 	params := addressParams(f.Addr, f.Protocol)
 	params.Set("service", f.Service.String())
 	params.Set("scope", f.Scope.String())
-	params.Set("nodePort", fmt.Sprint(f.NodePort))
+	params.Set("nodePort", fmt.Sprint(f.IsNodePort))
 	if client.IsValid() {
 		params.Set("client", client.String())
 	}
@@ -229,7 +229,7 @@ func (n *nodeReader) DSR(node string, f explain.Frontend) (explain.DSR, error) {
 		return explain.DSR{FallbackReason: "its agent does not run both of the components proxy and loadbalancer"}, nil
 	}
 	state, err := n.KernelState(node, f, netip.Addr{})
-	return *cmp.Or(state.Direct, &explain.DSR{FallbackReason: "its agent is too old"}), err
+	return *cmp.Or(state.DSR, &explain.DSR{FallbackReason: "its agent is too old"}), err
 }
 
 func (n *nodeReader) CanReadSockets() (ofNodes, ofPods bool) { return n.runsProxy, false }

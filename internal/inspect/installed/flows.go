@@ -173,7 +173,7 @@ func (l *flowList) printFlows(body io.Reader, clients map[netip.Addr]string) err
 		}
 
 		switch f.Event {
-		case report.EventEnd:
+		case report.EventEndOfFlows:
 			l.withOutputLock(func() error {
 				l.emptyReason = f.Reason
 				return nil

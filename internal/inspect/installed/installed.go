@@ -62,7 +62,7 @@ func Open(kubeconfig, context, namespace string) (*Cluster, error) {
 func New(cfg *rest.Config, namespace string) (*Cluster, error) {
 	cfg = rest.CopyConfig(cfg)
 	cfg.QPS = -1 // no client-side rate limit; maxParallelRequests bounds the load
-	api, err := kube.NewCommandClient(cfg)
+	api, err := kube.NewCLIClient(cfg)
 	if err != nil {
 		return nil, err
 	}

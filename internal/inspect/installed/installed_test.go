@@ -192,7 +192,7 @@ func TestANodeThatHangsTimesOut(t *testing.T) {
 			return 0
 		}
 	}
-	for name, sent := range map[string]string{"before the greeting": "", "after it": controlsocket.Greeting} {
+	for name, sent := range map[string]string{"before the greeting": "", "after it": controlsocket.PipeGreeting} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			w.agent("node1", hang(sent))
@@ -264,7 +264,7 @@ func TestAMissingRightIsNamedOnceAndNotTriedForEachPod(t *testing.T) {
 		t.Errorf("%d requests for pods/exec, want at most %d", w.Execs(), most)
 	}
 
-	world, r := explain.World{Snapshot: model.EmptySnapshot()}, explain.Result{Policy: "Cluster"}
+	world, r := explain.World{Snapshot: model.EmptySnapshot()}, explain.Result{TrafficPolicy: "Cluster"}
 	w.open("").Attach(t.Context(), &world).Annotate(&r)
 	if world.Nodes != nil || len(r.NotChecked) != 1 || !strings.HasSuffix(r.NotChecked[0].Text, right) {
 		t.Errorf("explain has not checked %q", r.NotChecked)
@@ -338,7 +338,7 @@ func TestWithoutMinatoExplainStaysAsItIs(t *testing.T) {
 func TestPromisesOfJSON(t *testing.T) {
 	today := promises.Set{}
 	today.AddJSON("status on a cluster", reflect.TypeFor[Status]())
-	today.AddJSON("an agent's machine", reflect.TypeFor[report.Machine]())
+	today.AddJSON("an agent's machine", reflect.TypeFor[report.NodeNetwork]())
 	today.AddJSON("an agent's kernel", reflect.TypeFor[explain.KernelState]())
 	promises.Keep(t, "json-installed", today)
 }

@@ -49,9 +49,9 @@ func newSessionStates(sessions []status.BGPSession) sessionStates {
 
 // applyTo returns a copy of the leader's BGP plan for an address, updated with the actual state of the sessions.
 func (s sessionStates) applyTo(plan report.BGPRouting) *report.BGPRouting {
-	plan.Entries = slices.Clone(plan.Entries)
+	plan.Advertisers = slices.Clone(plan.Advertisers)
 	hasUnreportedSession := false
-	for i, e := range plan.Entries {
+	for i, e := range plan.Advertisers {
 		allDown := true
 		for _, peer := range e.Peers {
 			up, known := s.upByNodeAndPeer[[2]string{e.Node, peer}]
@@ -59,14 +59,14 @@ func (s sessionStates) applyTo(plan report.BGPRouting) *report.BGPRouting {
 			hasUnreportedSession = hasUnreportedSession || !known
 			allDown = allDown && known && !up
 		}
-		plan.Entries[i].Down = allDown
+		plan.Advertisers[i].Down = allDown
 	}
 
 	// plan.Entries lists only the first few advertising nodes. The sessions of the others cannot be matched, so assume
 	// that the address is advertised if any session in the cluster is up.
-	plan.Advertised = plan.Advertised || (plan.OmittedEntries > 0 && s.anyUp)
+	plan.Advertised = plan.Advertised || (plan.OmittedAdvertisers > 0 && s.anyUp)
 	switch {
-	case plan.Advertised || len(plan.Entries) == 0:
+	case plan.Advertised || len(plan.Advertisers) == 0:
 	case hasUnreportedSession:
 		plan.Reason = "no BGP session for it is known to be up; not all agents have reported theirs"
 	default:
@@ -78,19 +78,19 @@ func (s sessionStates) applyTo(plan report.BGPRouting) *report.BGPRouting {
 // formatAdvertisers describes the nodes that advertise an address over BGP.
 func formatAdvertisers(r *report.BGPRouting) string {
 	var nodes []string
-	for _, e := range r.Entries {
+	for _, e := range r.Advertisers {
 		if !e.Down {
 			nodes = append(nodes, e.Node)
 		}
 	}
 
 	switch {
-	case r.OmittedEntries == 0:
+	case r.OmittedAdvertisers == 0:
 		return "BGP: " + joinTruncated(nodes)
 	case len(nodes) == 0:
-		return fmt.Sprintf("BGP: up to %d nodes", r.OmittedEntries)
+		return fmt.Sprintf("BGP: up to %d nodes", r.OmittedAdvertisers)
 	}
-	return fmt.Sprintf("BGP: %s and up to %d more", nodes[0], len(nodes)-1+r.OmittedEntries)
+	return fmt.Sprintf("BGP: %s and up to %d more", nodes[0], len(nodes)-1+r.OmittedAdvertisers)
 }
 
 // Sessions fetches the BGP sessions of the given nodes in parallel. Only the first maxParallelRequests nodes are

@@ -30,9 +30,9 @@ func TestStatusJudgesRoutesByTheSessions(t *testing.T) {
 	address := func(last byte, onLAN, reason string, more int, nodes ...string) report.Address {
 		a := report.Address{Address: netip.AddrFrom4([4]byte{192, 0, 2, last}), Services: []string{"default/web"},
 			Node: onLAN, Announced: reason == "", Reason: reason,
-			BGP: &report.BGPRouting{BGPOnly: onLAN == "", Reason: reason, OmittedEntries: more}}
+			BGP: &report.BGPRouting{BGPOnly: onLAN == "", Reason: reason, OmittedAdvertisers: more}}
 		for _, n := range nodes {
-			a.BGP.Entries = append(a.BGP.Entries, report.EntryNode{Node: n, Peers: []string{"tor"}})
+			a.BGP.Advertisers = append(a.BGP.Advertisers, report.AdvertisingNode{Node: n, Peers: []string{"tor"}})
 		}
 		return a
 	}

@@ -20,15 +20,15 @@ import (
 type Status struct {
 	// Healthy covers only what could be checked. A pod that the account may not query, or that is too old, counts as
 	// healthy if it is Ready.
-	Healthy    bool                      `json:"healthy"`
-	API        string                    `json:"api"`
-	Pods       []PodStatus               `json:"pods"`
-	Components []report.ClusterComponent `json:"jobs,omitempty"`
-	Addresses  []report.Address          `json:"addresses"`
-	Sessions   []status.BGPSession       `json:"sessions,omitempty"`
-	Problems   []string                  `json:"problems,omitempty"` // cluster-wide
-	Warnings   []string                  `json:"warnings,omitempty"` // do not affect Healthy
-	NotChecked []string                  `json:"notChecked,omitempty"`
+	Healthy      bool                      `json:"healthy"`
+	APIServerURL string                    `json:"api"`
+	Pods         []PodStatus               `json:"pods"`
+	Components   []report.ClusterComponent `json:"jobs,omitempty"`
+	Addresses    []report.Address          `json:"addresses"`
+	Sessions     []status.BGPSession       `json:"sessions,omitempty"`
+	Problems     []string                  `json:"problems,omitempty"` // cluster-wide
+	Warnings     []string                  `json:"warnings,omitempty"` // do not affect Healthy
+	NotChecked   []string                  `json:"notChecked,omitempty"`
 
 	// Doctor uses these details. Some of them also appear as text in Problems and Warnings.
 	duplicateAnnouncements, leaderProblems           []string
@@ -78,7 +78,7 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 	})
 
 	s := buildStatus(statuses, node == "")
-	s.API = c.restConfig.Host
+	s.APIServerURL = c.restConfig.Host
 	if node == "" {
 		s.addOverview(overview)
 	}
@@ -142,7 +142,7 @@ func (s *Status) addOverview(overview report.Overview) {
 	overview.AddAddressOutages(s.Addresses, allocation)
 	s.Components = overview.Components
 	s.workloadFaults = overview.Faults
-	s.missingValues = overview.Hints
+	s.missingValues = overview.MissingValues
 	s.componentWarnings = overview.Warnings
 
 	for _, component := range s.Components {
@@ -307,7 +307,7 @@ func (s *Status) mergeAddresses() {
 		} else if !a.Announced {
 			// The elected node's agent did not answer, but may well be announcing the address. Do not report an outage of the
 			// address; the agent's failure is reported separately.
-			a.Needed = a.Needed && a.Node == ""
+			a.MustBeAnnounced = a.MustBeAnnounced && a.Node == ""
 			a.Reason = cmp.Or(a.Reason, a.Node+" is chosen, but its agent was not queried or has not answered")
 		}
 		s.Addresses = append(s.Addresses, a)

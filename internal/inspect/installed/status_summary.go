@@ -11,11 +11,11 @@ import (
 // buildSummary condenses the status to a few lines for a terminal.
 func (s Status) buildSummary() report.Summary {
 	sum := report.Summary{
-		Healthy:    s.Healthy,
-		Headline:   s.headline(),
-		Sessions:   s.Sessions,
-		API:        s.API,
-		NotChecked: s.NotChecked,
+		Healthy:      s.Healthy,
+		Headline:     s.headline(),
+		Sessions:     s.Sessions,
+		APIServerURL: s.APIServerURL,
+		NotChecked:   s.NotChecked,
 	}
 	for _, text := range s.Problems {
 		sum.Problems.Add("", text)

@@ -19,7 +19,7 @@ func TestAHealthyClusterIsAFewLinesOnATerminal(t *testing.T) {
 	w.agent("node1", reporting(leader, nil))
 	w.agent("node2", reporting(proxy, nil))
 	s := w.status()
-	s.API, s.Components = "https://api",
+	s.APIServerURL, s.Components = "https://api",
 		[]report.ClusterComponent{{Name: report.ComponentProxy, ServedBy: []string{"minato-agent"}},
 			{Name: report.ComponentDNS, ServedBy: []string{"CoreDNS"}}, {Name: report.ComponentIngress}}
 	expectText(t, s.formatForLayout(layout.Layout{Width: 80}), `healthy minato v2, 2 pods, agents on 2 nodes
@@ -30,10 +30,10 @@ api https://api
 more -v shows the full tables`)
 
 	for q, summary := range map[controlsocket.Query]bool{
-		{Output: controlsocket.OutputText, Width: 80}:                true,
-		{Output: controlsocket.OutputText, Width: 80, Verbose: true}: false,
-		{Output: controlsocket.OutputText}:                           false,
-		{Output: controlsocket.OutputJSON, Width: 80}:                false,
+		{Output: controlsocket.OutputText, TerminalWidth: 80}:                true,
+		{Output: controlsocket.OutputText, TerminalWidth: 80, Verbose: true}: false,
+		{Output: controlsocket.OutputText}:                                   false,
+		{Output: controlsocket.OutputJSON, TerminalWidth: 80}:                false,
 	} {
 		var b strings.Builder
 		if _, err := w.open("").WriteStatus(t.Context(), q, &b); err != nil ||
@@ -54,7 +54,7 @@ func TestTheSummaryBeginsWithWhatIsWrong(t *testing.T) {
 	w.agent("node5", reporting(report.Pod{Version: "v2", EnabledComponents: proxy.EnabledComponents,
 		Problems: []report.ComponentError{{Part: "not ready", Error: "no Node"}}}, nil))
 	s := w.status()
-	s.API, s.Problems = "https://api", []string{"dns: no ready endpoint"}
+	s.APIServerURL, s.Problems = "https://api", []string{"dns: no ready endpoint"}
 	expectText(t, s.formatForLayout(layout.Layout{Width: 80}), `unhealthy minato v2, 5 pods, agents on 5 nodes
 problem dns: no ready endpoint
 problem agent-node2 on node2, agent-node3 on node3: no answer: no socket

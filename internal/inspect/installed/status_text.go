@@ -35,7 +35,7 @@ func (c *Cluster) WriteStatus(ctx context.Context, q controlsocket.Query, w io.W
 		}
 
 		// Changes are detected in the text form, even if the output is JSON.
-		text := s.formatForLayout(layout.Layout{Width: q.Width, Verbose: q.Verbose})
+		text := s.formatForLayout(layout.Layout{Width: q.TerminalWidth, Verbose: q.Verbose})
 		if text != last {
 			if last != "" {
 				fmt.Fprintln(w)
@@ -79,7 +79,7 @@ func (s Status) headline() string {
 
 func (s Status) formatVerbose() string {
 	var b bytes.Buffer
-	fmt.Fprintf(&b, "%s; API %s\n\n", s.headline(), s.API)
+	fmt.Fprintf(&b, "%s; API %s\n\n", s.headline(), s.APIServerURL)
 	s.writePods(&b)
 	_ = report.WriteComponents(&b, s.Components) // writing to a Buffer cannot fail
 	if len(s.Addresses) > 0 {
@@ -141,7 +141,7 @@ func (s Status) writePods(b *bytes.Buffer) {
 			version = r.Version
 			components = cmp.Or(strings.Join(r.EnabledComponents, ","), "-")
 			if r.Serving {
-				services = fmt.Sprint(r.Services)
+				services = fmt.Sprint(r.NumServices)
 			}
 			if r.Leader {
 				leader = "yes"

@@ -55,7 +55,7 @@ func (w world) status() Status {
 // serving is a pod that answers each request with the text that f returns for its path.
 func serving(f func(path string) string) podapi.Process {
 	return func(_ []string, in io.Reader, out, _ io.Writer) int {
-		fmt.Fprint(out, controlsocket.Greeting)
+		fmt.Fprint(out, controlsocket.PipeGreeting)
 		for requests := bufio.NewReader(in); ; {
 			r, err := http.ReadRequest(requests)
 			if err != nil {
@@ -78,7 +78,7 @@ func reporting(r report.Pod, more map[string]string) podapi.Process {
 	})
 }
 
-var proxy = report.Pod{Version: "v2", EnabledComponents: []string{"proxy"}, Serving: true, Services: 7}
+var proxy = report.Pod{Version: "v2", EnabledComponents: []string{"proxy"}, Serving: true, NumServices: 7}
 
 // released is the minato-agent of release 8b0c187, which lacks the flag.
 func released(_ []string, _ io.Reader, _, errs io.Writer) int {

@@ -18,9 +18,9 @@ const RequestFlag = "probe-order"
 // ProbeRequest tells a container with minato's image what to probe on a client's behalf. The image may be from a
 // different release than the CLI, so fields may only be added.
 type ProbeRequest struct {
-	Delay    time.Duration `json:"Delay"`
-	Steps    *Steps        `json:"Steps"`    // may be nil
-	Protocol string        `json:"Protocol"` // if "tcp" or "udp", also return that protocol's socket tables
+	Delay           time.Duration `json:"Delay"`
+	Steps           *Steps        `json:"Steps"`    // may be nil
+	SocketsProtocol string        `json:"Protocol"` // if "tcp" or "udp", also return that protocol's socket tables
 }
 
 // ProbeResponse is the result of a ProbeRequest.
@@ -54,8 +54,9 @@ func HandleRequest(ctx context.Context, text string, out io.Writer) error {
 		resp.Observations = observed
 	}
 
-	if req.Protocol == "tcp" || req.Protocol == "udp" {
-		resp.SocketTables = readFileHead("/proc/net/"+req.Protocol) + "\n" + readFileHead("/proc/net/"+req.Protocol+"6")
+	if req.SocketsProtocol == "tcp" || req.SocketsProtocol == "udp" {
+		resp.SocketTables = readFileHead("/proc/net/"+req.SocketsProtocol) + "\n" +
+			readFileHead("/proc/net/"+req.SocketsProtocol+"6")
 	}
 	return json.NewEncoder(out).Encode(resp)
 }

@@ -35,7 +35,7 @@ func (e *evaluator) textIfPoliciesMayBlock(text string) string {
 // address without DNS.
 func (e *evaluator) diagnoseDNSFailure(addrFinding finding) finding {
 	f := finding{verdict: explain.NoSuchName}
-	lookup := e.observed.Name
+	lookup := e.observed.Lookup
 	needsExternalDNS := e.result.HTTP != nil || e.result.From.Kind != "pod"
 	switch {
 	case lookup.Outcome == NoAnswer:
@@ -89,7 +89,8 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 	node := cmp.Or(r.Node, "the node")
 	// With traffic policy Local, a proxy that is configured with the wrong node name finds no local backend and drops the
 	// packets. Add this hint after all other advice.
-	if r.Policy == "Local" && o.Outcome == TimedOut && !r.HasMultipleEntryNodes() && !r.Target.IsInstance && !r.UsesDSR() {
+	if r.TrafficPolicy == "Local" && o.Outcome == TimedOut && !r.HasMultipleEntryNodes() &&
+		!r.Target.IsInstance && !r.UsesDSR() {
 		defer func() {
 			f.advice = append(f.advice, "with the policy Local, the proxy must know its node as "+node+" (--hostname-override)")
 		}()
@@ -97,7 +98,8 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 
 	working := slices.DeleteFunc(slices.Clone(e.backends), func(b backend) bool { return !b.Outcome.isSuccess() })
 	// A `minato up` cluster has no kube-proxy, bridge or cloud that could be at fault.
-	onlyMinatoInvolved := r.Target.IsInstance && (r.Kind != "" || r.HTTP != nil) && !e.resolvedToUnexpectedAddr() &&
+	onlyMinatoInvolved := r.Target.IsInstance && (r.FrontendKind != "" || r.HTTP != nil) &&
+		!e.resolvedToUnexpectedAddr() &&
 		r.BGP == nil && e.untriedBackends == 0 && !e.policiesMayBlock()
 	clientIsBackend := slices.ContainsFunc(working, func(b backend) bool { return b.Addr.Addr() == r.From.Addr })
 	podTimedOut := r.From.Kind == "pod" && o.Outcome == TimedOut
@@ -124,7 +126,7 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 			f.advice = []string{"check that the Gateway's proxies run and have this address, and the firewalls on the way"}
 		}
 	// The probe did not connect to a Service's address, or not to the expected one.
-	case r.Kind == "" || e.resolvedToUnexpectedAddr():
+	case r.FrontendKind == "" || e.resolvedToUnexpectedAddr():
 		f.advice = []string{"check that a program listens there, and the firewalls on the way"}
 		if r.Service == "" && r.Reason != "" && !e.resolvedToUnexpectedAddr() {
 			f.reason += "; " + r.Reason
@@ -142,7 +144,7 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 		f.reason += ", so a firewall or a route is probably in the way"
 		f.advice = []string{fmt.Sprintf("allow port %d/%s in the firewalls of %s and this machine; `minato status` shows "+
 			"the firewalls and routes here", e.steps.Port, e.steps.Protocol, node)}
-	case r.From.Kind == "lan" && r.Kind == "NodePort" && o.Outcome == TimedOut:
+	case r.From.Kind == "lan" && r.FrontendKind == "NodePort" && o.Outcome == TimedOut:
 		f.reason += fmt.Sprintf(", also on a node with a backend, so a firewall probably blocks port %d", e.steps.Port)
 		f.advice = []string{"allow the port in the cloud's firewall or security group, and in the nodes' own firewall",
 			"if the nodes run in Docker or a VM (kind, minikube), publish the port; on the nodes, check the FORWARD chain"}
@@ -170,8 +172,8 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 		f.reason += ", but its backends answer: the Service proxy of " + node + " probably does not forward it"
 		f.advice = []string{"check that kube-proxy or its replacement runs on " + node + ", and read its log; for " +
 			"minato, run `minato status` and `minato diff`"}
-		if r.Kind != "ClusterIP" {
-			f.advice = append(f.advice, "check the firewalls and load balancers in front of this "+r.Kind)
+		if r.FrontendKind != "ClusterIP" {
+			f.advice = append(f.advice, "check the firewalls and load balancers in front of this "+r.FrontendKind)
 		}
 	}
 	return f
@@ -182,7 +184,7 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 func (e *evaluator) onlySameNodeBackendsFail(working []backend, failed int) bool {
 	onClientNode := func(b backend) bool { return b.Node == e.result.From.Node }
 	allOnClientNode := !slices.ContainsFunc(working, func(b backend) bool { return !onClientNode(b) })
-	proxyWorks := failed < len(e.observed.Tries) || (allOnClientNode && e.observed.Name.Outcome.isSuccess())
+	proxyWorks := failed < len(e.observed.Tries) || (allOnClientNode && e.observed.Lookup.Outcome.isSuccess())
 	return slices.ContainsFunc(working, onClientNode) && proxyWorks
 }
 
@@ -193,32 +195,34 @@ func (e *evaluator) interpretHTTPStatus() (doubt, advice string) {
 	switch {
 	case e.observed.RejectsHost:
 		host := e.steps.URL.Hostname()
-		return fmt.Sprintf("the program answers with status %d, because it does not accept the host %s", e.observed.Status,
+		return fmt.Sprintf("the program answers with status %d, because it does not accept the host %s",
+			e.observed.HTTPStatus,
 			host), "add " + host + " to the allowed hosts in the program's settings"
-	case e.observed.Status == 500 && len(e.backends) > 0:
+	case e.observed.HTTPStatus == 500 && len(e.backends) > 0:
 		return "the request arrives, and the program itself probably answers with error 500",
 			"read the log of " + e.backends[0].displayName()
 	// The remaining cases need an Ingress or Gateway proxy.
 	case e.result.HTTP == nil:
-	case e.observed.Status == 404 && keepsPrefix && e.result.Gateway != nil:
+	case e.observed.HTTPStatus == 404 && keepsPrefix && e.result.Gateway != nil:
 		return "the backend gets the whole path, with the prefix of the rule, and seems not to know it",
 			"remove the prefix with a URLRewrite filter, or give the program that base path"
-	case e.observed.Status == 404 && e.result.HTTP.RewrittenPath != "":
+	case e.observed.HTTPStatus == 404 && e.result.HTTP.RewrittenPath != "":
 		return "the rule rewrites the path to " + e.result.HTTP.RewrittenPath + ", and the backend seems not to know that",
 			"correct the rewrite in " + cmp.Or(e.result.Target.LastHop.Object,
 				"the rule") + ", or let the program serve that path"
-	case e.observed.Status == 404 && e.result.Target.IsInstance && !keepsPrefix:
+	case e.observed.HTTPStatus == 404 && e.result.Target.IsInstance && !keepsPrefix:
 		// `minato up` is known to serve this rule, so the 404 is the application's own answer.
-	case e.observed.Status == 404 && e.result.Gateway != nil:
+	case e.observed.HTTPStatus == 404 && e.result.Gateway != nil:
 		return "either the backend does not know the path, or the Gateway does not have the route yet",
 			"read the status of " + e.result.Gateway.Route
-	case e.observed.Status == 404 && keepsPrefix:
+	case e.observed.HTTPStatus == 404 && keepsPrefix:
 		return "the backend gets the whole path, with the prefix of the Ingress, and seems not to know it",
 			"remove the prefix (ingress-nginx: annotation rewrite-target), or give the program that base path"
-	case e.observed.Status == 404:
+	case e.observed.HTTPStatus == 404:
 		return "either the backend does not know the path, or the controller has not taken the Ingress",
 			"read the log of the controller"
-	case e.observed.Status == 400 && e.observed.ServerProtocol == "" && e.result.Target.LastHop.Protocol != explain.TLS:
+	case e.observed.HTTPStatus == 400 && e.observed.ServerProtocol == "" &&
+		e.result.Target.LastHop.Protocol != explain.TLS:
 		return "a backend answers so if it expects TLS and gets plain HTTP", "tell the controller the backend's protocol"
 	}
 	return "", ""
@@ -246,14 +250,14 @@ func (e *evaluator) diagnoseBadGatewayStatus(broken []backend) finding {
 	}
 
 	f.verdict = explain.Refused
-	f.reason = fmt.Sprintf("the proxy answers with HTTP status %d%s", e.observed.Status, f.reason)
+	f.reason = fmt.Sprintf("the proxy answers with HTTP status %d%s", e.observed.HTTPStatus, f.reason)
 	return f
 }
 
 // backendLikelySent503 reports whether a 503 response came from the application, because nothing suggests that the
 // proxy was unable to reach it.
 func (e *evaluator) backendLikelySent503() bool {
-	if e.observed.Status != 503 || e.result.Verdict != explain.Delivered || e.observed.Sidecar != "" {
+	if e.observed.HTTPStatus != 503 || e.result.Verdict != explain.Delivered || e.observed.Sidecar != "" {
 		return false
 	}
 	anyFailed := slices.ContainsFunc(e.backends, func(b backend) bool { return b.Outcome.isFailure() })
@@ -407,7 +411,7 @@ func (e *evaluator) diagnoseRefusal(b backend) finding {
 // portAdvice tells the user how to send connections to a different port of a backend. to describes that port.
 func (e *evaluator) portAdvice(b backend, to string) string {
 	switch {
-	case e.result.Kind == "" && e.result.HTTP == nil:
+	case e.result.FrontendKind == "" && e.result.HTTP == nil:
 		return "connect to " + to + ": no Service translates the port of this address"
 	case slices.ContainsFunc(e.backends, func(o backend) bool { return o.Outcome.isSuccess() }):
 		return fmt.Sprintf("other backends answer at port %d: make %s listen there too, or keep it out of the Service's "+

@@ -71,7 +71,7 @@ func (e *evaluator) resolvedToUnexpectedAddr() bool {
 // something else. External names do not count, because they often resolve differently for each client.
 func (e *evaluator) clusterNameResolvedWrongly() bool {
 	isPod := func(c explain.Backend) bool { return c.Pod != "" }
-	return e.resolvedToUnexpectedAddr() && (e.result.Kind != "" || slices.ContainsFunc(e.result.Backends, isPod))
+	return e.resolvedToUnexpectedAddr() && (e.result.FrontendKind != "" || slices.ContainsFunc(e.result.Backends, isPod))
 }
 
 // firstFailedTry returns the first failed connection to the target address, and the number of failed connections.
@@ -88,7 +88,7 @@ func (e *evaluator) firstFailedTry() (first Observation, failed int) {
 // isBadGatewayStatus reports whether the HTTP status means that a proxy got no response from its backend. Applications
 // send 503 too, so it counts only behind a known proxy or sidecar.
 func (e *evaluator) isBadGatewayStatus() bool {
-	status := e.observed.Status
+	status := e.observed.HTTPStatus
 	return status == 502 || status == 504 || (status == 503 && (e.result.HTTP != nil || e.observed.Sidecar != ""))
 }
 
@@ -168,7 +168,7 @@ func (e *evaluator) updateResult() {
 		// backend and saw no HTTP error.
 		unproven := func(b backend) bool { return !b.Outcome.isSuccess() }
 		r.Reason = f.reason
-		if e.observed.Status >= 400 || e.untriedBackends > 0 || slices.ContainsFunc(e.backends, unproven) {
+		if e.observed.HTTPStatus >= 400 || e.untriedBackends > 0 || slices.ContainsFunc(e.backends, unproven) {
 			r.Doubt = doubt
 		} else if doubt != "" {
 			r.Advice = nil
@@ -205,12 +205,12 @@ func (e *evaluator) updateResult() {
 
 // disprovesDNSOutage reports whether DNS answered although the calculation says that it is down.
 func (e *evaluator) disprovesDNSOutage() bool {
-	return e.observed.Name == Observation{Outcome: NotFound} && e.result.Lookup != nil && e.result.Lookup.DNSDown
+	return e.observed.Lookup == Observation{Outcome: NotFound} && e.result.Lookup != nil && e.result.Lookup.DNSDown
 }
 
 // overallFinding combines the DNS lookup and the connection attempts into one finding.
 func (e *evaluator) overallFinding() finding {
-	name := e.observed.Name
+	name := e.observed.Lookup
 	f := e.connectionFinding()
 	switch {
 	// There is no DNS result to add.
@@ -218,7 +218,7 @@ func (e *evaluator) overallFinding() finding {
 	case !name.Outcome.isSuccess():
 		return e.diagnoseDNSFailure(f)
 	case e.steps.Port == 0:
-		return finding{verdict: explain.Delivered, reason: "the name resolves to " + joinTruncated(e.observed.Addrs)}
+		return finding{verdict: explain.Delivered, reason: "the name resolves to " + joinTruncated(e.observed.ResolvedAddrs)}
 	case e.clusterNameResolvedWrongly() && f.verdict != "":
 		f.reason = fmt.Sprintf("%s resolves to %s, not to the calculated address; %s", e.steps.Name,
 			e.observed.Addr, f.reason)
@@ -227,7 +227,7 @@ func (e *evaluator) overallFinding() finding {
 		}
 	// The name resolved although the calculation said that it would not, and the connections were inconclusive.
 	case e.result.Verdict == explain.NoSuchName && f.verdict == "":
-		return finding{verdict: explain.Delivered, reason: "the name resolves to " + joinTruncated(e.observed.Addrs)}
+		return finding{verdict: explain.Delivered, reason: "the name resolves to " + joinTruncated(e.observed.ResolvedAddrs)}
 	}
 	return f
 }
@@ -285,13 +285,13 @@ func (e *evaluator) brokenBackends() (broken []backend, tried int) {
 // lacksClientCertificate reports whether the request got no response from a listener that requires a client
 // certificate.
 func (e *evaluator) lacksClientCertificate() bool {
-	return e.result.Gateway != nil && e.result.Gateway.ClientCertificate && e.observed.HTTP.Outcome == NoAnswer
+	return e.result.Gateway != nil && e.result.Gateway.RequiresClientCertificate && e.observed.HTTP.Outcome == NoAnswer
 }
 
 // findingWithoutConnectFailure returns the finding for a probe in which no connection attempt failed. The HTTP response
 // may still be a failure. connected is true if at least one connection succeeded.
 func (e *evaluator) findingWithoutConnectFailure(connected bool) finding {
-	status := e.observed.Status
+	status := e.observed.HTTPStatus
 	f := finding{verdict: explain.Delivered}
 	switch {
 	case status >= 400 && e.result.HTTP != nil && e.result.Verdict == explain.Refused:
@@ -300,8 +300,8 @@ func (e *evaluator) findingWithoutConnectFailure(connected bool) finding {
 		return finding{verdict: explain.Refused}
 	case e.result.Gateway != nil && e.result.Verdict != explain.Delivered && e.steps.URL == nil:
 		return finding{} // inconclusive: a proxy accepts even a connection that it then closes
-	case status == 403 && e.result.Target.Forbidden.Text != "":
-		d := e.result.Target.Forbidden
+	case status == 403 && e.result.Target.SourceRangeDenial.Text != "":
+		d := e.result.Target.SourceRangeDenial
 		return finding{
 			verdict:       explain.Refused,
 			reason:        explain.ForbiddenReason(d),
@@ -357,18 +357,18 @@ func (e *evaluator) buildProbeSteps() (steps []explain.ProbeStep) {
 	observed := e.observed
 	add := func(step, target string, o Observation, differs bool) *explain.ProbeStep {
 		steps = append(steps, explain.ProbeStep{
-			Step:    step,
-			Target:  target,
-			Outcome: string(o.Outcome),
-			Detail:  o.Detail,
-			Differs: differs,
+			Step:                  step,
+			Target:                target,
+			Outcome:               string(o.Outcome),
+			Detail:                o.Detail,
+			ContradictsPrediction: differs,
 		})
 		return &steps[len(steps)-1]
 	}
 
-	o := observed.Name
+	o := observed.Lookup
 	if e.steps.Name != "" {
-		o.Detail = strings.TrimSpace(joinTruncated(observed.Addrs) + " " + o.Detail)
+		o.Detail = strings.TrimSpace(joinTruncated(observed.ResolvedAddrs) + " " + o.Detail)
 		contradicts := o.Outcome != Unknown && o.Outcome.isSuccess() == (r.Verdict == explain.NoSuchName)
 		add("name", e.steps.Name, o, contradicts || e.clusterNameResolvedWrongly())
 	}
@@ -406,7 +406,7 @@ func (e *evaluator) buildProbeSteps() (steps []explain.ProbeStep) {
 	if observed.HTTP.Outcome != "" {
 		target := "GET " + explain.ShortenURL(e.steps.URL.RequestURI())
 		step := add("http", target, observed.HTTP, r.Verdict == explain.Delivered && e.isBadGatewayStatus())
-		step.Status = observed.Status
+		step.Status = observed.HTTPStatus
 	}
 	return steps
 }

@@ -36,7 +36,7 @@ func (c confinedProber) Run(ctx context.Context, s Steps) (Observations, error) 
 
 	// Connect by address. A redirect to the same host as the first request goes to the same IP.
 	s.Name = ""
-	s.Addr = s.ChooseAddr(dnsResult.Addrs)
+	s.Addr = s.ChooseAddr(dnsResult.ResolvedAddrs)
 	if isFirstHost && c.firstAddr.IsValid() {
 		s.Addr = c.firstAddr.Addr()
 	}
@@ -51,8 +51,8 @@ func (c confinedProber) Run(ctx context.Context, s Steps) (Observations, error) 
 	}
 
 	observed, err := c.Prober.Run(ctx, s)
-	observed.Name = dnsResult.Name
-	observed.Addrs = dnsResult.Addrs
+	observed.Lookup = dnsResult.Lookup
+	observed.ResolvedAddrs = dnsResult.ResolvedAddrs
 	return observed, err
 }
 

@@ -49,7 +49,7 @@ func (e *evaluator) replaceResult(next explain.Result) {
 	}
 
 	// Mark the DNS step as unexpected, and keep showing the destination that the user asked for.
-	next.Probe.Steps[0].Differs = true
+	next.Probe.Steps[0].ContradictsPrediction = true
 	next.Probe.CalculatedVerdict = r.Verdict
 	next.Probe.CalculatedReason = r.Reason
 	next.Reason = strings.TrimSuffix(e.steps.Name+" really leads to Service "+next.Service+"; "+next.Reason, "; ")

@@ -35,12 +35,12 @@ type HTTPResponse struct {
 
 // Certificate describes a server certificate, as seen by a client that trusts its issuer.
 type Certificate struct {
-	Names        []string  `json:"Names"`
-	CoversHost   bool      `json:"Covers"`       // valid for the URL's host
-	ByCommonName bool      `json:"ByCommonName"` // the host matches only the common name
-	NotBefore    time.Time `json:"NotBefore"`
-	NotAfter     time.Time `json:"NotAfter"`
-	SeenAt       time.Time `json:"Seen"` // when it was received, by the client's clock
+	Names                 []string  `json:"Names"`
+	CoversHost            bool      `json:"Covers"`       // valid for the URL's host
+	MatchesOnlyCommonName bool      `json:"ByCommonName"` // the host matches only the common name
+	NotBefore             time.Time `json:"NotBefore"`
+	NotAfter              time.Time `json:"NotAfter"`
+	SeenAt                time.Time `json:"Seen"` // when it was received, by the client's clock
 }
 
 // Limits on how much of a response the probe reads and passes on.
@@ -150,7 +150,7 @@ func describeCertificate(leaf *x509.Certificate, host string) *Certificate {
 	}
 	if name := leaf.Subject.CommonName; len(c.Names) == 0 && name != "" {
 		c.Names = []string{name}
-		c.ByCommonName = (&model.Certificate{Names: c.Names}).Covers(strings.ToLower(host))
+		c.MatchesOnlyCommonName = (&model.Certificate{Names: c.Names}).Covers(strings.ToLower(host))
 	}
 
 	for i, name := range c.Names {
@@ -222,9 +222,9 @@ func (p LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Obse
 	unanswered := observed.HTTP.Outcome == NoAnswer
 	hasProxyBackend := s.ProxyBackend.IsValid()
 	switch {
-	case observed.ServerProtocol != "" || s.ViaProxy:
+	case observed.ServerProtocol != "" || s.ViaHTTPProxy:
 		return
-	case hasProxyBackend && slices.Contains([]int{400, 502, 503}, observed.Status):
+	case hasProxyBackend && slices.Contains([]int{400, 502, 503}, observed.HTTPStatus):
 		// The proxy may speak the wrong protocol to its backend, so test the backend, if possible from its own pod.
 		to = s.ProxyBackend
 		if p.DialInPod != nil && s.ProxyBackendPod != "" {
@@ -235,7 +235,7 @@ func (p LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Obse
 			return
 		}
 	// Otherwise suspect a mismatch only if a direct request without TLS got no answer or status 400.
-	case hasProxyBackend || (!unanswered && observed.Status != http.StatusBadRequest) || s.UsesTLS():
+	case hasProxyBackend || (!unanswered && observed.HTTPStatus != http.StatusBadRequest) || s.UsesTLS():
 		return
 	}
 

@@ -51,18 +51,18 @@ type Prober interface {
 
 // Steps describes the lookups, connections and requests of one probe.
 type Steps struct {
-	Name     string           `json:"Name"`     // the DNS name to resolve first; may be empty
-	Addr     netip.Addr       `json:"Addr"`     // the address that explain expects; may be invalid
-	IPv6     bool             `json:"IPv6"`     // prefer an IPv6 address if Name has both families
-	Port     uint16           `json:"Port"`     // if 0, only Name is resolved and Backends are tried
-	Protocol string           `json:"Protocol"` // tcp or udp
-	Tries    int              `json:"Tries"`    // number of connections to the address
-	Backends []netip.AddrPort `json:"Backends"`
-	URL      *url.URL         `json:"URL"`     // if set, one HTTP request is sent for it
-	Cookies  []string         `json:"Cookies"` // NAME=VALUE pairs set by earlier redirects
+	Name       string           `json:"Name"`     // the DNS name to resolve first; may be empty
+	Addr       netip.Addr       `json:"Addr"`     // the address that explain expects; may be invalid
+	PreferIPv6 bool             `json:"IPv6"`     // prefer an IPv6 address if Name has both families
+	Port       uint16           `json:"Port"`     // if 0, only Name is resolved and Backends are tried
+	Protocol   string           `json:"Protocol"` // tcp or udp
+	Tries      int              `json:"Tries"`    // number of connections to the address
+	Backends   []netip.AddrPort `json:"Backends"`
+	URL        *url.URL         `json:"URL"`     // if set, one HTTP request is sent for it
+	Cookies    []string         `json:"Cookies"` // NAME=VALUE pairs set by earlier redirects
 	// H2C is true if the port is declared as HTTP/2 without TLS, so it need not answer an HTTP/1 request.
-	H2C      bool `json:"H2C"`
-	ViaProxy bool `json:"ViaProxy"` // Addr is an HTTP proxy through which URL is requested
+	H2C          bool `json:"H2C"`
+	ViaHTTPProxy bool `json:"ViaProxy"` // Addr is an HTTP proxy through which URL is requested
 	// ProxyBackend is a backend behind the Ingress or Gateway proxy. If the request fails, the probe finds out which
 	// protocol this backend speaks.
 	ProxyBackend    netip.AddrPort `json:"Behind"`
@@ -120,15 +120,15 @@ func DNSTimeoutObservation(servers []string) Observation {
 
 // Observations holds the results of running Steps.
 type Observations struct {
-	From     string        `json:"From"`    // describes where the probe connected from
-	Sidecar  string        `json:"Sidecar"` // the client's service mesh sidecar, if it has one
-	Name     Observation   `json:"Name"`
-	Addrs    []netip.Addr  `json:"Addrs"` // the addresses that the name resolved to
-	Addr     netip.Addr    `json:"Addr"`  // the address that was tried; see Steps.ChooseAddr
-	Tries    []Observation `json:"Tries"`
-	Backends []Observation `json:"Backends"` // in the order of Steps.Backends
-	HTTP     Observation   `json:"HTTP"`
-	Status   int           `json:"Status"`
+	From          string        `json:"From"`    // describes where the probe connected from
+	Sidecar       string        `json:"Sidecar"` // the client's service mesh sidecar, if it has one
+	Lookup        Observation   `json:"Name"`
+	ResolvedAddrs []netip.Addr  `json:"Addrs"` // the addresses that the name resolved to
+	Addr          netip.Addr    `json:"Addr"`  // the address that was tried; see Steps.ChooseAddr
+	Tries         []Observation `json:"Tries"`
+	Backends      []Observation `json:"Backends"` // in the order of Steps.Backends
+	HTTP          Observation   `json:"HTTP"`
+	HTTPStatus    int           `json:"Status"`
 	HTTPResponse
 }
 
@@ -254,17 +254,17 @@ func planSteps(r *explain.Result) (s Steps, backends []explain.Backend, untried 
 	case r.Protocol != "tcp" && r.Protocol != "udp":
 		return s, nil, 0, fmt.Errorf("only tcp and udp can be probed, not %s", r.Protocol)
 	// The client was given as an address that belongs to no known pod or node, so the probe cannot run there.
-	case r.From.Kind == "lan" && r.From.Name == "", r.From.Kind == "pod" && r.From.Name == "" && !r.From.Assumed:
+	case r.From.Kind == "lan" && r.From.Name == "", r.From.Kind == "pod" && r.From.Name == "" && !r.From.IsAnyPod:
 		return s, nil, 0, fmt.Errorf("no pod or node has the address %s; use --from pod/NAMESPACE/NAME, node/NAME or lan",
 			r.From.Addr)
 	}
 
-	s = Steps{Addr: r.Addr.Addr(), IPv6: r.From.Addr.Is6(), Protocol: r.Protocol, Tries: 1}
+	s = Steps{Addr: r.Addr.Addr(), PreferIPv6: r.From.Addr.Is6(), Protocol: r.Protocol, Tries: 1}
 	port, _ := strconv.ParseUint(r.Target.Port, 10, 16) // 0 for a named port
 	s.Name = r.Target.Name
 	s.Port = uint16(port)
 	s.URL = r.Target.URL
-	s.H2C = r.Target.H2C
+	s.H2C = r.Target.ExpectsH2C
 	if !hostNamePattern.MatchString(s.Name) { // a name such as "-x" would be read as a command-line option
 		return s, nil, 0, fmt.Errorf("%q is not a valid host name", s.Name)
 	}
@@ -340,7 +340,7 @@ func (s Steps) ChooseAddr(resolved []netip.Addr) netip.Addr {
 	if len(resolved) == 0 || slices.Contains(resolved, s.Addr) {
 		return s.Addr
 	}
-	preferred := slices.IndexFunc(resolved, func(a netip.Addr) bool { return a.Is6() == s.IPv6 })
+	preferred := slices.IndexFunc(resolved, func(a netip.Addr) bool { return a.Is6() == s.PreferIPv6 })
 	return resolved[max(0, preferred)]
 }
 
@@ -365,7 +365,7 @@ func (s Steps) String() string {
 		parts = append(parts, verb+plural.Count(len(s.Backends), "backend"))
 	}
 
-	if s.ViaProxy {
+	if s.ViaHTTPProxy {
 		parts = append(parts, "ask this HTTP proxy for "+s.URL.Host)
 	} else if s.URL != nil {
 		parts = append(parts, "send GET "+explain.ShortenURL(s.URL.RequestURI()))
@@ -374,14 +374,14 @@ func (s Steps) String() string {
 }
 
 // UsesTLS reports whether the request needs TLS.
-func (s Steps) UsesTLS() bool { return explain.UsesTLS(s.URL) && !s.ViaProxy }
+func (s Steps) UsesTLS() bool { return explain.UsesTLS(s.URL) && !s.ViaHTTPProxy }
 
 // HTTPRequest returns the HTTP request for the URL. It has no credentials, even if the URL has some.
 func (s Steps) HTTPRequest() string {
 	line := "GET " + strings.ReplaceAll(s.URL.RequestURI(), " ", "%20")
-	if s.ViaProxy && explain.UsesTLS(s.URL) {
+	if s.ViaHTTPProxy && explain.UsesTLS(s.URL) {
 		line = "CONNECT " + net.JoinHostPort(s.URL.Hostname(), cmp.Or(s.URL.Port(), "443"))
-	} else if s.ViaProxy {
+	} else if s.ViaHTTPProxy {
 		line = "GET http://" + s.URL.Host + strings.TrimPrefix(line, "GET ")
 	}
 

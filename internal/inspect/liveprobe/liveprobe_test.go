@@ -44,17 +44,17 @@ type network struct {
 
 func (n *network) Run(_ context.Context, s Steps) (Observations, error) {
 	n.steps = s
-	seen := Observations{From: "here", Sidecar: n.sidecar, Name: Observation{Outcome: n.name}}
+	seen := Observations{From: "here", Sidecar: n.sidecar, Lookup: Observation{Outcome: n.name}}
 	if n.server != "" {
-		seen.Name = DNSTimeoutObservation([]string{n.server})
+		seen.Lookup = DNSTimeoutObservation([]string{n.server})
 	}
 	if n.name == "" && s.Name != "" {
-		seen.Name.Outcome, seen.Addrs = Resolved, []netip.Addr{clusterIP}
+		seen.Lookup.Outcome, seen.ResolvedAddrs = Resolved, []netip.Addr{clusterIP}
 		if n.resolves.IsValid() {
-			seen.Addrs[0] = n.resolves
+			seen.ResolvedAddrs[0] = n.resolves
 		}
 	}
-	if seen.Addr = s.ChooseAddr(seen.Addrs); seen.Addr == otherNode {
+	if seen.Addr = s.ChooseAddr(seen.ResolvedAddrs); seen.Addr == otherNode {
 		seen.Tries = []Observation{{Outcome: Connected}}
 	} else if seen.Addr.IsValid() && s.Port != 0 {
 		for i := range s.Tries {
@@ -65,7 +65,7 @@ func (n *network) Run(_ context.Context, s Steps) (Observations, error) {
 		seen.Backends = append(seen.Backends, Observation{Outcome: n.backends[i%len(n.backends)]})
 	}
 	if s.URL != nil {
-		seen.Status, seen.HTTP = ParseStatus(n.http)
+		seen.HTTPStatus, seen.HTTP = ParseStatus(n.http)
 	}
 	// A probe in minato's image returns its observations as JSON.
 	var decoded Observations
@@ -84,7 +84,7 @@ func (n *network) Sockets(_ context.Context, pod, _ string) (string, error) {
 // delivered returns the calculation for a client on node1 and a Service with one backend on each of the given nodes.
 func delivered(nodes ...string) explain.Result {
 	r := explain.Result{Target: explain.ClientTarget{Name: "web", Port: "80"},
-		Protocol: "tcp", Verdict: explain.Delivered, Service: "shop/web", Kind: "ClusterIP",
+		Protocol: "tcp", Verdict: explain.Delivered, Service: "shop/web", FrontendKind: "ClusterIP",
 		Node: "node1", Addr: netip.AddrPortFrom(clusterIP, 80),
 		NotChecked: model.Unchecked.Findings("whether the pods listen"),
 		From:       explain.Origin{Kind: "pod", Name: "shop/cart", Node: "node1", Addr: netip.MustParseAddr("10.244.9.9")}}
@@ -117,7 +117,7 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 	byURL := func(r *explain.Result) { r.Target.URL = page }
 	doubted := func(r *explain.Result) { r.Doubt, r.Advice = "kube-proxy crashes", []string{"read its log"} }
 	lan := func(r *explain.Result) {
-		r.Target.Name, r.Kind, r.From = "", "NodePort", explain.Origin{Kind: "lan", Name: "lan"}
+		r.Target.Name, r.FrontendKind, r.From = "", "NodePort", explain.Origin{Kind: "lan", Name: "lan"}
 	}
 	for _, c := range []struct {
 		name    string
@@ -161,7 +161,7 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 		{"minato up has no kube-proxy and no bridge", func(r *explain.Result) { r.Target.IsInstance = true },
 			network{address: outcomes(Connected, TimedOut), backends: ok}, "dropped: ",
 			[]string{"minato diff", "!kube-proxy", "!br_netfilter"}},
-		{"minato up has no cloud", func(r *explain.Result) { lan(r); r.Target.IsInstance, r.Policy = true, "Local" },
+		{"minato up has no cloud", func(r *explain.Result) { lan(r); r.Target.IsInstance, r.TrafficPolicy = true, "Local" },
 			network{address: timeout}, "dropped: ", []string{"minato status", "!cloud", "!hostname-override"}},
 		{"minato's proxy has the rule, so a 404 is the program's", func(r *explain.Result) {
 			ingress(r)
@@ -196,7 +196,7 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 		{"a doubt is refuted", doubted, network{address: ok, backends: ok}, "delivered: ", []string{"!crashes", "!its log"}},
 		{"a doubt may be the cause", doubted, network{address: timeout, backends: ok}, "dropped: ",
 			[]string{"does not forward it; kube-proxy crashes", "try read its log"}},
-		{"an outside name has another address", func(r *explain.Result) { blocked(r); r.Kind, r.Backends = "", nil },
+		{"an outside name has another address", func(r *explain.Result) { blocked(r); r.FrontendKind, r.Backends = "", nil },
 			network{resolves: netip.MustParseAddr("192.0.2.1"), address: timeout}, "dropped: a policy blocks it", nil},
 		{"DNS is not down", func(r *explain.Result) {
 			r.Verdict, r.Reason = explain.NoSuchName, "the cluster's DNS does not answer"
@@ -244,12 +244,15 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 		}, network{}, "dropped: it is pending", []string{"no address to try"}},
 		{"an allowlist that may apply", func(r *explain.Result) {
 			r.Target.URL, r.HTTP = &url.URL{Scheme: "http", Host: "web"}, &explain.Request{}
-			r.Target.Forbidden = model.Finding{Text: "the allowlist", Fix: "allow it"}
+			r.Target.SourceRangeDenial = model.Finding{Text: "the allowlist", Fix: "allow it"}
 		}, network{address: ok, backends: ok, http: "HTTP/1.1 403 Forbidden"}, "refused: ", []string{"403: the allowlist"}},
 		{"another DNS server", func(r *explain.Result) { r.Target.DNSServers = []netip.Addr{clusterIP} },
 			network{name: NoAnswer, server: "192.0.2.53", address: ok, backends: ok}, "no such name: ",
 			[]string{"not the cluster's DNS at 10.96.0.7", "clusterDNS"}},
-		{"the policy Local", func(r *explain.Result) { lan(r); r.Policy = "Local" }, network{address: timeout}, "dropped: ",
+		{"the policy Local", func(r *explain.Result) {
+			lan(r)
+			r.TrafficPolicy = "Local"
+		}, network{address: timeout}, "dropped: ",
 			[]string{"--hostname-override"}},
 		{"other pods were meant", func(r *explain.Result) {
 			r.Advice, r.AdviceFromOtherPods = []string{"no Service selects x", "a guess"}, []string{"no Service selects x"}
@@ -264,7 +267,7 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 			network{address: ok, backends: outcomes(Connected, Refused), sockets: "header"}, "refused: ", []string{"selector"}},
 		{"the listener demands a client certificate", func(r *explain.Result) {
 			ingress(r)
-			r.Gateway = &explain.GatewayPath{ClientCertificate: true}
+			r.Gateway = &explain.GatewayPath{RequiresClientCertificate: true}
 		}, network{address: ok, backends: ok}, "delivered",
 			[]string{"the listener demands a client certificate, and the probe has none", "!port speaks"}},
 		{"a Gateway with a fault has no name either", func(r *explain.Result) {
@@ -365,7 +368,7 @@ func TestANameThatSurprisesIsFollowedToTheBackendsOfItsService(t *testing.T) {
 	})
 	if err != nil || r.To != "old:80" || r.Verdict != explain.Refused || r.Probe.CalculatedVerdict != explain.NoSuchName ||
 		!strings.HasPrefix(r.Reason, "old really leads to Service shop/web; 1 of 2 backends refuses") ||
-		len(r.Probe.Steps) != 4 || !r.Probe.Steps[0].Differs {
+		len(r.Probe.Steps) != 4 || !r.Probe.Steps[0].ContradictsPrediction {
 		t.Errorf("got %+v with %+v: %v", r, r.Probe, err)
 	}
 }

@@ -36,11 +36,11 @@ func (p LocalProber) Run(ctx context.Context, s Steps) (Observations, error) {
 	p.Notify("will " + s.String() + ", from " + p.From)
 	observed := Observations{From: p.From, Backends: make([]Observation, len(s.Backends))}
 	if s.Name != "" {
-		observed.Addrs, observed.Name = p.resolveName(ctx, s.Name)
+		observed.ResolvedAddrs, observed.Lookup = p.resolveName(ctx, s.Name)
 	}
 
 	var wg sync.WaitGroup
-	observed.Addr = s.ChooseAddr(observed.Addrs)
+	observed.Addr = s.ChooseAddr(observed.ResolvedAddrs)
 	if observed.Addr.IsValid() && s.Port != 0 {
 		to := netip.AddrPortFrom(observed.Addr, s.Port)
 		observed.Tries = make([]Observation, s.Tries)
@@ -48,7 +48,7 @@ func (p LocalProber) Run(ctx context.Context, s Steps) (Observations, error) {
 			wg.Go(func() { observed.Tries[i] = p.tryConnect(ctx, s.Protocol, to) })
 		}
 		if s.URL != nil {
-			wg.Go(func() { observed.Status, observed.HTTP, observed.HTTPResponse = p.sendHTTPRequest(ctx, s, to) })
+			wg.Go(func() { observed.HTTPStatus, observed.HTTP, observed.HTTPResponse = p.sendHTTPRequest(ctx, s, to) })
 		}
 	}
 

@@ -81,7 +81,7 @@ func TestAURLIsRequestedOnceWithItsHostAndWithoutItsPassword(t *testing.T) {
 			Steps{Addr: clusterIP, Port: 80, Protocol: "tcp", Tries: 1, URL: u,
 				Backends: []netip.AddrPort{netip.MustParseAddrPort("10.244.1.2:80")}})
 		server.Close()
-		if err != nil || seen.Status != http.StatusFound || len(requests) != 1 ||
+		if err != nil || seen.HTTPStatus != http.StatusFound || len(requests) != 1 ||
 			!slices.Equal(append(seen.Tries, seen.Backends...), []Observation{{Outcome: Connected}, {Outcome: Refused}}) {
 			t.Fatalf("%s: %+v after %d requests: %v", scheme, seen, len(requests), err)
 		}

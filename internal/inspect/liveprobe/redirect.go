@@ -39,7 +39,7 @@ func (f requestFollower) followRedirects(
 	// visited is keyed by the URL, a space, and the cookies.
 	visited := map[string]bool{chain[0] + " ": true}
 	missedCertificate := false
-	for !r.Fails() && slices.Contains([]int{301, 302, 303, 307, 308}, observed.Status) {
+	for !r.Fails() && slices.Contains([]int{301, 302, 303, 307, 308}, observed.HTTPStatus) {
 		from := last.Target.URL
 		to := explain.ResolveRedirect(from, observed.Location)
 		if to == nil {
@@ -105,7 +105,7 @@ func (f requestFollower) followRedirects(
 		missedCertificate = missedCertificate || (explain.UsesTLS(to) && observed.Certificate == nil)
 		r.NotChecked.Add(next.NotChecked...)
 	}
-	return observed.Status != 0 && !missedCertificate, nil
+	return observed.HTTPStatus != 0 && !missedCertificate, nil
 }
 
 // exchangeCookies stores the Set-Cookie values of one response in jar, and returns the cookies for the next request, as

@@ -75,7 +75,7 @@ func (e *evaluator) diagnoseProtocolMismatch() (f finding) {
 	switch {
 	case expects == "" || e.steps.URL == nil:
 		return f
-	case e.result.HTTP == nil || (e.observed.Status == 0 && hop.Sender != explain.SenderPassthrough):
+	case e.result.HTTP == nil || (e.observed.HTTPStatus == 0 && hop.Sender != explain.SenderPassthrough):
 		// The request got no further than the first server, so compare that server with the client's own protocol.
 		hop = explain.Hop{Protocol: explain.URLProtocol(e.steps.URL)}
 	case !e.steps.ProxyBackend.IsValid():
@@ -84,7 +84,7 @@ func (e *evaluator) diagnoseProtocolMismatch() (f finding) {
 	}
 
 	// It is unknown what the proxy sends, but a TLS backend that answers with status 400 has received plain HTTP.
-	if hop.Protocol == "" && expects == explain.TLS && e.observed.Status == http.StatusBadRequest {
+	if hop.Protocol == "" && expects == explain.TLS && e.observed.HTTPStatus == http.StatusBadRequest {
 		return finding{
 			verdict:       explain.Refused,
 			fault:         explain.FaultProtocol,
@@ -100,7 +100,7 @@ func (e *evaluator) diagnoseProtocolMismatch() (f finding) {
 	}
 
 	diagnosis := hop.MismatchFinding(place, expects, true, "")
-	httpsToPlainService := e.result.HTTP == nil && e.result.Kind != "" && e.steps.Port == 443 &&
+	httpsToPlainService := e.result.HTTP == nil && e.result.FrontendKind != "" && e.steps.Port == 443 &&
 		expects == explain.PlainHTTP
 	if b := e.backends; httpsToPlainService && len(b) > 0 && b[0].Addr.Port() != 443 {
 		diagnosis.Text += fmt.Sprintf(", because Service %s leads it to targetPort %d", e.result.Service, b[0].Addr.Port())
@@ -122,7 +122,7 @@ func (e *evaluator) diagnoseProtocolMismatch() (f finding) {
 func (c *Certificate) rejectionReason(host string) (d model.Finding) {
 	switch {
 	case c == nil:
-	case !c.CoversHost && !c.ByCommonName:
+	case !c.CoversHost && !c.MatchesOnlyCommonName:
 		return model.Finding{
 			Text: fmt.Sprintf("the server shows a certificate for %s, not for %s",
 				explain.SummarizeList(c.Names), host),
@@ -170,7 +170,7 @@ func (f requestFollower) probeTLSAndHTTP(
 	return map[explain.Fault]bool{
 		explain.FaultCertificate: observed.Certificate != nil,
 		explain.FaultRedirect:    ended,
-		explain.FaultProtocol:    observed.Status != 0 && observed.Status != http.StatusBadRequest,
+		explain.FaultProtocol:    observed.HTTPStatus != 0 && observed.HTTPStatus != http.StatusBadRequest,
 	}[fault], err
 }
 
@@ -190,7 +190,7 @@ func checkCertificate(r *explain.Result, c *Certificate) {
 		}
 		r.FailRequest(explain.FaultCertificate, explain.CertificateReason(host, d), d)
 		r.Probe.CalculatedVerdict = explain.Delivered
-	case c != nil && c.ByCommonName && !r.Fails():
+	case c != nil && c.MatchesOnlyCommonName && !r.Fails():
 		r.AddDoubt(model.CertificateInvalid.Finding(
 			"the certificate has "+host+" only as its common name, which browsers and Go ignore",
 			"issue the certificate with a subjectAltName"))
@@ -203,13 +203,13 @@ func (f requestFollower) probeViaHTTPProxy(ctx context.Context, r *explain.Resul
 	proxy := r.Target.HTTPProxy
 	diagnosis := r.Target.HTTPProxyFinding()
 	s := Steps{
-		Name:     proxy.Hostname(),
-		IPv6:     r.From.Addr.Is6(),
-		Port:     explain.ParsePort(cmp.Or(proxy.Port(), "80")),
-		Protocol: "tcp",
-		Tries:    1,
-		URL:      r.Target.URL,
-		ViaProxy: true,
+		Name:         proxy.Hostname(),
+		PreferIPv6:   r.From.Addr.Is6(),
+		Port:         explain.ParsePort(cmp.Or(proxy.Port(), "80")),
+		Protocol:     "tcp",
+		Tries:        1,
+		URL:          r.Target.URL,
+		ViaHTTPProxy: true,
 	}
 	if a, err := netip.ParseAddr(s.Name); err == nil {
 		s.Name = ""
@@ -228,20 +228,20 @@ func (f requestFollower) probeViaHTTPProxy(ctx context.Context, r *explain.Resul
 	}
 
 	// If no request was sent, report the lookup of the proxy's name.
-	o := cmp.Or(observed.HTTP, observed.Name)
+	o := cmp.Or(observed.HTTP, observed.Lookup)
 	r.Probe.Steps = append(r.Probe.Steps, explain.ProbeStep{
 		Step:    "proxy",
 		Target:  proxy.Host,
 		Outcome: string(o.Outcome),
 		Detail:  o.Detail,
-		Status:  observed.Status,
+		Status:  observed.HTTPStatus,
 	})
 
 	verdict := explain.Refused
 	failure := ""
-	status := observed.Status
+	status := observed.HTTPStatus
 	switch {
-	case status != 0 && (status == direct.Status || status < 400):
+	case status != 0 && (status == direct.HTTPStatus || status < 400):
 		r.Notef("the request also works through %s, the client's HTTP proxy", proxy.Host)
 		return nil
 	case status >= 500 || status == http.StatusForbidden || status == http.StatusNotFound:

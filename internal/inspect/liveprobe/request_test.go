@@ -185,7 +185,9 @@ func TestARequestIsJudgedAsItsClientWould(t *testing.T) {
 			explain.FaultRedirect, "loop"},
 		{"a protected page for signing in", "http://web/", servers{web: server(t, nil, redirect("/login?rd=1"))},
 			func(r *explain.Result) { r.Target.SignInLoop.Text = "auth-signin" }, explain.FaultRedirect, "auth-signin"},
-		{"declared HTTP/2", "http://web/", servers{web: h2cServer(t)}, func(r *explain.Result) { r.Target.H2C = true }, "",
+		{"declared HTTP/2", "http://web/", servers{web: h2cServer(t)}, func(r *explain.Result) {
+			r.Target.ExpectsH2C = true
+		}, "",
 			"the probe reached"},
 		{"undeclared HTTP/2", "http://web/", servers{web: h2cServer(t)}, nil, explain.FaultProtocol, "expects HTTP/2"},
 		{"an HTTP proxy that does not know the name", "http://web/", servers{web: server(t, nil, status(200)),

@@ -21,11 +21,12 @@ func (e *evaluator) updateUnchecked(f finding) {
 	unanswered := slices.ContainsFunc(observed.Backends, noAnswer) || slices.ContainsFunc(observed.Tries, noAnswer)
 	failed := f.verdict != "" && f.verdict != explain.Delivered
 	if failed || (f.verdict != "" && !unanswered) {
-		r.ClearUnknown()
+		r.ClearMissingFact()
 		// Keep the entries about a service mesh or the client's HTTP proxy, which the probe has not tested. After a 404, also
 		// keep the question of whether the backend knows the path.
 		r.NotChecked = slices.DeleteFunc(r.NotChecked, func(f model.Finding) bool {
-			return f.Code != model.UncheckedDetour && (f.Code != model.UncheckedPath || observed.Status != http.StatusNotFound)
+			return f.Code != model.UncheckedDetour && (f.Code != model.UncheckedPath ||
+				observed.HTTPStatus != http.StatusNotFound)
 		})
 	}
 
@@ -43,8 +44,8 @@ func (e *evaluator) updateUnchecked(f finding) {
 		open = append(open, "whether the datagrams arrived: UDP without an answer proves nothing")
 	}
 
-	if observed.Name.Outcome == Unknown {
-		open = append(open, "the name: "+observed.Name.Detail)
+	if observed.Lookup.Outcome == Unknown {
+		open = append(open, "the name: "+observed.Lookup.Detail)
 	}
 
 	if observed.HTTP.Outcome == Unknown {
@@ -52,7 +53,7 @@ func (e *evaluator) updateUnchecked(f finding) {
 	} else if e.lacksClientCertificate() {
 		open = append(open, "the HTTP status: the listener demands a client certificate, and the probe has none; "+
 			"try `curl --cert FILE --key FILE`")
-	} else if observed.Status != 0 && e.steps.UsesTLS() {
+	} else if observed.HTTPStatus != 0 && e.steps.UsesTLS() {
 		if observed.Certificate == nil {
 			open = append(open, "the certificate, which this probe cannot read")
 		} else {
@@ -60,12 +61,12 @@ func (e *evaluator) updateUnchecked(f finding) {
 		}
 	}
 
-	if observed.Sidecar != "" && observed.Status == 0 && !failed {
+	if observed.Sidecar != "" && observed.HTTPStatus == 0 && !failed {
 		open = append(open, "the way behind the client's sidecar "+observed.Sidecar+", which accepts connections itself; "+
 			"probe a URL to get an answer from a backend")
 	}
 
-	if r.HTTP != nil && len(e.backends) > 1 && observed.Status != 0 && !failed {
+	if r.HTTP != nil && len(e.backends) > 1 && observed.HTTPStatus != 0 && !failed {
 		open = append(open, "the way from "+r.ProxyName()+" to each backend: the request has reached only one")
 	} else if e.untriedBackends > 0 && !e.resolvedToUnexpectedAddr() && (e.untriedBackends > 1 || len(e.backends) > 1) {
 		open = append(open, plural.Count(e.untriedBackends, "backend")+" to which the probe has not connected directly")

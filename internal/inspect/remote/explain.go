@@ -39,8 +39,9 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 	if namespace := c.namespaceWithUnreadPolicies(r); namespace != "" {
 		code = model.UncheckedPolicy
 		if r.Verdict == explain.Delivered && c.World.PoliciesEnforced {
-			r.RecordUnknown(code.Findingf("this account may not list the NetworkPolicies of namespace %s, which can block the "+
-				"connection", namespace).Fixf("use an account that may, or try --probe"))
+			r.RecordMissingFact(code.Findingf(
+				"this account may not list the NetworkPolicies of namespace %s, which can block the "+
+					"connection", namespace).Fixf("use an account that may, or try --probe"))
 			r.Finalize()
 		}
 	}
@@ -76,7 +77,7 @@ func (c *Cluster) Check(namespace string) check.Report {
 	}
 	r := check.Run(c.World, namespace)
 	calls.AddToReport(c.World, namespace, nil, &r)
-	r.DropRepeatedCalls()
+	r.DropDuplicateDNSFindings()
 	c.reportUnreadResources(&r, namespace)
 	return r
 }
@@ -128,7 +129,7 @@ func affectsResult(resource string, r explain.Result) bool {
 		return strings.HasSuffix(resource, "routes") && (r.Gateway != nil || (r.HTTP == nil && r.Service == ""))
 	}
 	if inventory.IsMetalLBResource(resource) {
-		return r.From.Kind == "lan" && r.Kind != model.NodePort.String()
+		return r.From.Kind == "lan" && r.FrontendKind != model.NodePort.String()
 	}
 
 	switch resource {
@@ -139,7 +140,7 @@ func affectsResult(resource string, r explain.Result) bool {
 	case "services", "servicecidrs":
 		return r.Service == ""
 	case "nodes":
-		return r.Kind != model.ClusterIP.String()
+		return r.FrontendKind != model.ClusterIP.String()
 	}
 	return false
 }
@@ -147,15 +148,15 @@ func affectsResult(resource string, r explain.Result) bool {
 // implementationNotes returns notes that say which component really handles the connection, and where it may behave
 // differently from minato.
 func (c *Cluster) implementationNotes(r explain.Result) (notes []string) {
-	if !c.IsServiceProxy && !c.World.FromManifests && r.Policy != "" {
+	if !c.IsServiceProxy && !c.World.FromManifests && r.TrafficPolicy != "" {
 		notes = append(notes,
 			"the cluster's own proxy decides, not minato: kube-proxy follows the same rules, other proxies may not")
 	}
 
 	switch {
-	case !c.IsServiceProxy && r.Addr.Addr().IsLoopback() && r.Kind == model.NodePort.String():
+	case !c.IsServiceProxy && r.Addr.Addr().IsLoopback() && r.FrontendKind == model.NodePort.String():
 		notes = append(notes, "kube-proxy serves NodePorts at 127.0.0.1 only in iptables mode, and at ::1 never")
-	case r.HTTP != nil && r.HTTP.Traefik:
+	case r.HTTP != nil && r.HTTP.IsTraefik:
 		notes = append(notes, "Traefik answers; minato has assumed the entry points and the defaults of its Helm chart")
 	case r.Gateway != nil:
 		if r.HTTP != nil && r.Gateway.Controller != model.GatewayController {

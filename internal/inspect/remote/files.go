@@ -81,7 +81,7 @@ func (m *manifestCluster) explain(q explain.Query) (explain.Result, error) {
 	}
 
 	m.markUncertainIfFilesIncomplete(&r)
-	r.Notes = append(r.Notes, m.set.Placeholders.Legend()...)
+	r.Notes = append(r.Notes, m.set.Placeholders.DescribeStandIns()...)
 	for _, p := range m.set.Problems {
 		if p.Code != "" && !p.Harmless {
 			r.Uncheckedf("%s", p)
@@ -101,18 +101,18 @@ func (m *manifestCluster) markUncertainIfFilesIncomplete(r *explain.Result) {
 	defer r.Finalize()
 
 	if r.Lookup != nil && r.Service == "" {
-		r.RecordUnknown(m.set.Placeholders.ExplainName(r.Lookup.Name))
+		r.RecordMissingFact(m.set.Placeholders.ExplainName(r.Lookup.Name))
 	}
 
-	subject, reason := m.describeMissingObjects(r.Code, r.Object)
+	subject, reason := m.describeMissingObjects(r.Code, r.ObjectAtFault)
 	if reason.Text == "" {
 		return
 	}
 
 	r.NotChecked.Add(model.Unchecked.Findingf("%s: %s", subject, reason.Text))
 	reason.Text = fmt.Sprintf("%s may exist outside the files: %s", subject, reason.Text)
-	r.RecordUnknown(reason)
-	if r.Code.Doc().ChangedBy&model.UnreadPolicies == 0 {
+	r.RecordMissingFact(reason)
+	if r.Code.Doc().DependsOnUnread&model.UnreadPolicies == 0 {
 		r.Cause = reason.Text
 		r.Fix = reason.Fix
 		r.Advice = nil
@@ -125,7 +125,7 @@ func (m *manifestCluster) describeMissingObjects(
 	code model.Code, cause model.ObjectRef,
 ) (subject string, reason model.Finding) {
 	// kinds is a bit set of the kinds of objects that, if they existed, could make the finding wrong.
-	kinds := code.Doc().ChangedBy
+	kinds := code.Doc().DependsOnUnread
 	key := missingObjectKey{kinds, cause}
 	reason, cached := m.mayExistReasons[key]
 	if !cached {
@@ -155,7 +155,7 @@ func (m *manifestCluster) noteRulePosition(r *explain.Result) {
 		field = fmt.Sprintf("spec.rules[%d]", *g.Rule)
 	} else if r.HTTP != nil {
 		route = r.HTTP.Source
-		field = r.HTTP.Field
+		field = r.HTTP.ManifestField
 	}
 	if at := m.set.FormatPosition(route.Kind, route.Namespace, route.Name, field); at != "" {
 		r.Notef("the rule of %s is at %s", route, at)

@@ -31,8 +31,8 @@ func (m *manifestCluster) check() check.Report {
 
 	r.Findings = slices.Concat(r.Findings, m.checkMissingGateways(partlyChecked), m.checkMissingClasses())
 	r.NotChecked = append(r.NotChecked, m.set.IgnoredInput()...)
-	r.PartlyChecked = len(partlyChecked)
-	r.NotRendered = m.set.UnrenderedCount()
+	r.NumPartlyChecked = len(partlyChecked)
+	r.NumNotRendered = m.set.UnrenderedCount()
 
 	m.addManifestProblems(&r)
 	m.finalizeReport(&r)
@@ -219,7 +219,7 @@ func (m *manifestCluster) uncertaintyReason(entry check.Entry) (what, why string
 
 	// The missing object may exist outside the files. How to describe it depends on its kind.
 	what, missingReason := m.describeMissingObjects(entry.Code, entry.Cause)
-	switch kinds := entry.Code.Doc().ChangedBy; {
+	switch kinds := entry.Code.Doc().DependsOnUnread; {
 	case kinds&(model.UnreadPolicies|model.UnreadClients) != 0:
 		what = fmt.Sprintf("%s: %s", entry.Object(), entry.Reason)
 	case kinds&(model.UnreadServices|model.UnreadMiddlewares) != 0:

@@ -42,7 +42,7 @@ func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 		}
 	}
 
-	report.DropRepeatedCalls()
+	report.DropDuplicateDNSFindings()
 
 	numChecked := report.Services + report.Ingresses + report.Gateways + report.Routes
 	isEmpty := numChecked == 0 && len(report.Errors) == 0 && len(report.Findings) == 0
@@ -100,7 +100,7 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 
 // involvesManifestObjects reports whether the manifests that produced result r contain its client or its destination.
 func involvesManifestObjects(r explain.Result) bool {
-	if r.Code.Doc().ChangedBy&model.UnreadRoutes != 0 {
+	if r.Code.Doc().DependsOnUnread&model.UnreadRoutes != 0 {
 		return false
 	}
 	return r.From.Pod != nil || r.Service != "" || r.HTTP != nil || r.Gateway != nil || r.NetworkPolicies != nil ||

@@ -96,11 +96,11 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 
 	if w := &c.World; isMinatoUpCluster(w.Snapshot) {
 		c.IsServiceProxy = true
-		w.LocalDNS = true
+		w.HasNodeLocalDNS = true
 		w.ProxyService = model.IngressService
 		w.SetPolicyEngine(inv.PolicyEngine)
 	} else if w.ProxySettings == nil && !w.Snapshot.AgentsKnown() { // the default on k3s, GKE and AKS
-		w.IPTables = true
+		w.UsesIPTablesMode = true
 	}
 
 	c.setThirdParty(thirdparty.List(ctx, client, namespaces))
@@ -142,7 +142,7 @@ func FromManifests(
 
 func newCluster(ctx context.Context, inv *inventory.Inventory) (*Cluster, error) {
 	s := inv.Snapshot
-	zone := dns.Zone{Domain: inv.Domain, DNSService: inv.DNSService}
+	zone := dns.Zone{Domain: inv.ClusterDomain, DNSService: inv.DNSService}
 	table, err := dns.NewTable(zone)
 	if err != nil {
 		return nil, err
@@ -154,7 +154,7 @@ func newCluster(ctx context.Context, inv *inventory.Inventory) (*Cluster, error)
 		DNSService:           inv.DNSService,
 		Pods:                 inv.Pods,
 		ServiceCIDRs:         inv.ServiceCIDRs,
-		IngressClasses:       inv.Classes,
+		IngressClasses:       inv.IngressClasses,
 		Workloads:            inv.Pods,
 		APIOnly:              true,
 		PoliciesEnforced:     true,
@@ -168,7 +168,7 @@ func newCluster(ctx context.Context, inv *inventory.Inventory) (*Cluster, error)
 	}
 	if proxy, err := kubeproxy.ParseConfig(inv.KubeProxyConfig); err == nil { // many clusters have no such config
 		w.ProxySettings = &proxy.Proxy
-		w.IPTables = proxy.Mode == "iptables"
+		w.UsesIPTablesMode = proxy.Mode == "iptables"
 	}
 
 	// Model the cluster's DNS from its Corefile. Without a Corefile, resolve the host machine's name and forward the rest.
@@ -201,8 +201,8 @@ var defaultForwardRule = forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}
 // applyCorefile parses a Corefile and applies its options for cluster names to table. The result resolves names through
 // the other directives, and lists the directives that minato cannot evaluate.
 func applyCorefile(c *model.DNSConfig, table *dns.Table, inv *inventory.Inventory) explain.Corefile {
-	config, err := corefile.Parse(c.Corefile, c.Custom, corefile.Environment{
-		Domain:    inv.Domain,
+	config, err := corefile.Parse(c.Corefile, c.CustomFiles, corefile.Environment{
+		Domain:    inv.ClusterDomain,
 		InPod:     true,
 		Resolvers: defaultForwardRule,
 		// The volumes of the CoreDNS pods are not read, so assume that every file exists, except the default hosts file.

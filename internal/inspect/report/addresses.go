@@ -29,8 +29,8 @@ func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 		row := Address{Address: a.Addr, Services: model.Strings(a.Services), Node: a.Node, BGP: bgpRouting(a)}
 		// If another load balancer is active, it may announce the address, so do not hold minato responsible.
 		if s := plan.Snapshot(); s.LoadBalancing != nil && s.LoadBalancing.OtherLoadBalancer == "" {
-			row.Needed = a.Reason == 0
-			row.Unadvertised = a.Reason == announce.NoAdvertisement && needsAnnouncer(s, a)
+			row.MustBeAnnounced = a.Reason == 0
+			row.LacksAdvertisement = a.Reason == announce.NoAdvertisement && needsAnnouncer(s, a)
 		}
 
 		switch {
@@ -75,9 +75,9 @@ func bgpRouting(a *announce.Announcement) *BGPRouting {
 	}
 
 	entries, skipped := a.BGPAdvertisers()
-	r := &BGPRouting{BGPOnly: !a.UsesLayer2(), OmittedEntries: max(0, len(entries)-maxListedAdvertisers)}
-	for _, e := range entries[:len(entries)-r.OmittedEntries] {
-		r.Entries = append(r.Entries, EntryNode{Node: e.Node, Peers: e.Peers})
+	r := &BGPRouting{BGPOnly: !a.UsesLayer2(), OmittedAdvertisers: max(0, len(entries)-maxListedAdvertisers)}
+	for _, e := range entries[:len(entries)-r.OmittedAdvertisers] {
+		r.Advertisers = append(r.Advertisers, AdvertisingNode{Node: e.Node, Peers: e.Peers})
 	}
 	if len(entries) == 0 {
 		r.Reason = formatSkippedNodes(skipped)
@@ -102,7 +102,7 @@ func PlannedAddresses(plan *announce.Plan) []Address {
 		row := &rows[i]
 		row.Announced = row.Announced || row.Node != ""
 		if row.BGP != nil {
-			row.BGP.Advertised = len(row.BGP.Entries) > 0
+			row.BGP.Advertised = len(row.BGP.Advertisers) > 0
 		}
 	}
 	return rows
@@ -110,14 +110,14 @@ func PlannedAddresses(plan *announce.Plan) []Address {
 
 // IsUnreachable reports whether minato should announce the address, but no node does, neither on the LAN nor by BGP.
 func (a Address) IsUnreachable() bool {
-	return a.Needed && !a.Announced && (a.BGP == nil || !a.BGP.Advertised)
+	return a.MustBeAnnounced && !a.Announced && (a.BGP == nil || !a.BGP.Advertised)
 }
 
 // IsCertainlyUnannounced reports whether this report alone proves that the address is not announced, whatever the other
 // pods report.
 func (a Address) IsCertainlyUnannounced() bool {
-	noAdvertiser := a.BGP == nil || len(a.BGP.Entries) == 0
-	return a.Unadvertised || (a.Needed && !a.Announced && a.Reason != "" && noAdvertiser)
+	noAdvertiser := a.BGP == nil || len(a.BGP.Advertisers) == 0
+	return a.LacksAdvertisement || (a.MustBeAnnounced && !a.Announced && a.Reason != "" && noAdvertiser)
 }
 
 // Allocation says how full the pools are.
@@ -127,12 +127,12 @@ type Allocation struct {
 
 // Pool counts the addresses of one IP family in an address pool.
 type Pool struct {
-	Name         string `json:"name"`
-	IPv6         bool   `json:"ipv6,omitempty"`
-	Size         int64  `json:"size"`
-	Used         int64  `json:"used"`
-	Waiting      int    `json:"waiting,omitempty"` // the number of Services that wait for an address from this pool
-	FirstWaiting string `json:"first,omitempty"`   // the name of the first waiting Service
+	Name                string `json:"name"`
+	IPv6                bool   `json:"ipv6,omitempty"`
+	Size                int64  `json:"size"`
+	Used                int64  `json:"used"`
+	WaitingServices     int    `json:"waiting,omitempty"` // the number of Services that wait for an address from this pool
+	FirstWaitingService string `json:"first,omitempty"`   // the name of the first waiting Service
 }
 
 // Family names the IP family.
@@ -176,8 +176,8 @@ func CountAllocation(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
 			row := Pool{Name: p.Name, IPv6: ipv6, Size: p.Size(ipv6), Used: used[key]}
 			for _, svc := range waiting {
 				if ipam.CanAllocateFromPool(&p, ipv6, svc) {
-					row.Waiting++
-					row.FirstWaiting = cmp.Or(row.FirstWaiting, svc.Name.String())
+					row.WaitingServices++
+					row.FirstWaitingService = cmp.Or(row.FirstWaitingService, svc.Name.String())
 				}
 			}
 			a.Pools = append(a.Pools, row)

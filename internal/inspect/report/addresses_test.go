@@ -34,9 +34,9 @@ func TestTheLeaderReportsTheNodesThatAdvertise(t *testing.T) {
 				e.SetNode(&model.Node{Name: fmt.Sprint("n", i), Ready: true, Addrs: []netip.Addr{addr.Next()}})
 			}
 			e.SetService(served(addr))
-			e.SetLoadBalancing(&model.LoadBalancing{Peers: tt.peers, Pools: []model.Pool{{Advertised: true,
-				Ranges: []model.AddrRange{{First: addr, Last: addr}}, Advertisements: tt.onLAN,
-				BGP: []model.BGPAdvertisement{{Length4: 32}}}}})
+			e.SetLoadBalancing(&model.LoadBalancing{Peers: tt.peers, Pools: []model.Pool{{RestrictedByAdvertisements: true,
+				Ranges: []model.AddrRange{{First: addr, Last: addr}}, L2Advertisements: tt.onLAN,
+				BGPAdvertisements: []model.BGPAdvertisement{{AggregationLengthV4: 32}}}}})
 		})
 		rows := MergePlannedAddresses(tt.own, announce.New(s))
 		if len(rows) != 1 || rows[0].BGP == nil {
@@ -44,7 +44,7 @@ func TestTheLeaderReportsTheNodesThatAdvertise(t *testing.T) {
 		}
 		a := rows[0]
 		if got := fmt.Sprintf("%q %t %q, only %t, %d+%d nodes %q", a.Node, a.Announced, a.Reason, a.BGP.BGPOnly,
-			len(a.BGP.Entries), a.BGP.OmittedEntries, a.BGP.Reason); got != tt.want {
+			len(a.BGP.Advertisers), a.BGP.OmittedAdvertisers, a.BGP.Reason); got != tt.want {
 			t.Errorf("%s: got %s, want %s", name, got, tt.want)
 		}
 	}
@@ -95,7 +95,8 @@ func TestAnAddressIsNotMissedWhileAnotherLoadBalancerRuns(t *testing.T) {
 			e.SetService(served(addr))
 			e.SetLoadBalancing(&model.LoadBalancing{OtherLoadBalancer: other, TakenOverNodes: []string{"n0"},
 				Pools: []model.Pool{{
-					Advertised: true, Ranges: []model.AddrRange{{First: addr, Last: addr}}, BGP: []model.BGPAdvertisement{{}}}}})
+					RestrictedByAdvertisements: true, Ranges: []model.AddrRange{{First: addr, Last: addr}},
+					BGPAdvertisements: []model.BGPAdvertisement{{}}}}})
 		})
 		if rows := PlannedAddresses(announce.New(s)); len(rows) != 1 || rows[0].IsUnreachable() != (other == "") {
 			t.Errorf("beside %q: %+v", other, rows)

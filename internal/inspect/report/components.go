@@ -13,11 +13,11 @@ import (
 
 // Overview describes a cluster's Service layer as seen through the API, whichever software implements it.
 type Overview struct {
-	Installed  bool               // minato's workloads exist, with or without pods
-	Components []ClusterComponent // proxy, DNS, load balancer and Ingress
-	Faults     []Fault            // minato's workloads whose pods could not be created
-	Hints      []Fault            // Helm chart values that the user still has to set
-	Warnings   []Fault            // problems of components that the cluster may or may not need
+	Installed     bool               // minato's workloads exist, with or without pods
+	Components    []ClusterComponent // proxy, DNS, load balancer and Ingress
+	Faults        []Fault            // minato's workloads whose pods could not be created
+	MissingValues []Fault            // Helm chart values that the user still has to set
+	Warnings      []Fault            // problems of components that the cluster may or may not need
 	// AdvertisedByCNI is true if the CNI plugin advertises load balancer addresses, so that minato need not.
 	AdvertisedByCNI bool
 }
@@ -62,7 +62,7 @@ func (o *Overview) AddAddressOutages(addresses []Address, a Allocation) {
 	var failed ClusterComponent
 	// An address that no advertisement selects is unreachable too, unless the CNI plugin advertises it.
 	unreachable := slices.DeleteFunc(slices.Clone(addresses), func(a Address) bool {
-		return !a.IsUnreachable() && (!a.Unadvertised || o.AdvertisedByCNI)
+		return !a.IsUnreachable() && (!a.LacksAdvertisement || o.AdvertisedByCNI)
 	})
 	if len(unreachable) > 0 {
 		first := unreachable[0]
@@ -75,10 +75,10 @@ func (o *Overview) AddAddressOutages(addresses []Address, a Allocation) {
 		failed.AddOutage(text, "`minato explain ADDRESS:PORT --from lan` says what to change")
 	}
 
-	if i := slices.IndexFunc(a.Pools, func(p Pool) bool { return p.Used >= p.Size && p.Waiting > 0 }); i >= 0 {
+	if i := slices.IndexFunc(a.Pools, func(p Pool) bool { return p.Used >= p.Size && p.WaitingServices > 0 }); i >= 0 {
 		p := a.Pools[i]
 		failed.AddOutage(fmt.Sprintf("pool %s is full, and no IP can be allocated to %s, such as %s", p.Name,
-			plural.Count(p.Waiting, "Service"), p.FirstWaiting),
+			plural.Count(p.WaitingServices, "Service"), p.FirstWaitingService),
 			"add addresses to a pool; the Events of the Service say which it needs")
 	}
 

@@ -36,9 +36,9 @@ type Pod struct {
 	Problems []ComponentError `json:"problems,omitempty"`
 	Warnings []ComponentError `json:"warnings,omitempty"` // these do not make the pod unhealthy
 
-	Revision   uint64            `json:"revision"` // of the pod's own snapshot; not comparable between pods
-	Services   int               `json:"services"`
-	Components []ComponentStatus `json:"components,omitempty"`
+	Revision    uint64            `json:"revision"` // of the pod's own snapshot; not comparable between pods
+	NumServices int               `json:"services"`
+	Components  []ComponentStatus `json:"components,omitempty"`
 	// SendsHeartbeats is false if there is no heartbeat key, or if the cluster is too large for heartbeats.
 	SendsHeartbeats bool        `json:"sendsHeartbeats,omitempty"`
 	Heartbeats      []Heartbeat `json:"heartbeats,omitempty"` // omits the agents that were never heard from
@@ -134,10 +134,10 @@ type Address struct {
 	Services  []string   `json:"services"`
 	Node      string     `json:"node,omitempty"` // the node elected to announce it
 	Announced bool       `json:"announced"`      // the elected node's agent confirms that it announces it
-	// Needed is true if minato is responsible for announcing the address and it has endpoints. Unadvertised is true if no
-	// advertisement selects it.
-	Needed       bool `json:"needed,omitempty"`
-	Unadvertised bool `json:"unadvertised,omitempty"`
+	// MustBeAnnounced is true if minato is responsible for announcing the address and it has endpoints. Unadvertised is
+	// true if no advertisement selects it.
+	MustBeAnnounced    bool `json:"needed,omitempty"`
+	LacksAdvertisement bool `json:"unadvertised,omitempty"`
 	// Reason says why the address is not announced, or why clients may not reach it although it is.
 	Reason string `json:"reason,omitempty"`
 	// BGP is set if the address is meant to be advertised by BGP. Only the leader reports it.
@@ -160,17 +160,17 @@ type BGPRouting struct {
 	// BGPOnly is true if the address does not use layer 2 announcements. Address.Announced and Address.Reason then
 	// describe the BGP state.
 	BGPOnly bool `json:"only,omitempty"`
-	// Entries lists only the first few advertising nodes, to keep the report small in a large cluster.
-	Entries        []EntryNode `json:"entries,omitempty"`
-	OmittedEntries int         `json:"more,omitempty"` // the number of nodes left out of Entries
+	// Advertisers lists only the first few advertising nodes, to keep the report small in a large cluster.
+	Advertisers        []AdvertisingNode `json:"entries,omitempty"`
+	OmittedAdvertisers int               `json:"more,omitempty"` // the number of nodes left out of Entries
 	// Advertised is true if a BGP session for the address is up. The CLI computes it from the reports of all agents,
 	// because each agent knows only its own sessions.
 	Advertised bool   `json:"advertised,omitempty"`
 	Reason     string `json:"reason,omitempty"` // why it is not advertised
 }
 
-// EntryNode is a node that is meant to advertise an address to peers.
-type EntryNode struct {
+// AdvertisingNode is a node that is meant to advertise an address to peers.
+type AdvertisingNode struct {
 	Node  string   `json:"node"`
 	Peers []string `json:"peers"`
 	Down  bool     `json:"down,omitempty"` // all its sessions with Peers are down; set by the CLI
@@ -196,9 +196,9 @@ type Pools struct {
 	NodeLabels map[string]map[string]string `json:"NodeLabels,omitempty"`
 }
 
-// Machine describes the network configuration of an agent's node.
-type Machine struct {
-	Proxy          model.KubeProxySettings `json:"proxy"`
+// NodeNetwork describes the network configuration of an agent's node.
+type NodeNetwork struct {
+	ProxySettings  model.KubeProxySettings `json:"proxy"`
 	KubeProxyRules []string                `json:"kubeProxy,omitempty"` // where kube-proxy has rules
 	// DisabledForwardingSysctls lists the IP forwarding sysctls that are off.
 	DisabledForwardingSysctls []string `json:"notForwarded,omitempty"`
@@ -211,6 +211,6 @@ type Machine struct {
 	ConntrackMax   int `json:"maxTracked"`
 }
 
-// EventEnd is the event type of the marker that ends a pod's list of flows. If the list is empty, the marker's Reason
-// says why.
-const EventEnd = "end of list"
+// EventEndOfFlows is the event type of the marker that ends a pod's list of flows. If the list is empty, the marker's
+// Reason says why.
+const EventEndOfFlows = "end of list"

@@ -26,7 +26,10 @@ type ComponentStatus struct {
 func ComponentStatuses(b *status.Board, s *model.Snapshot) []ComponentStatus {
 	statuses := []ComponentStatus{}
 	for _, e := range b.Entries() {
-		statuses = append(statuses, ComponentStatus{Entry: e, RevisionsBehind: s.Revision - min(e.Applied, s.Revision)})
+		statuses = append(statuses, ComponentStatus{
+			Entry:           e,
+			RevisionsBehind: s.Revision - min(e.AppliedRevision, s.Revision),
+		})
 	}
 	return statuses
 }
@@ -66,7 +69,7 @@ func Findings(b *status.Board, s *model.Snapshot) (problems, warnings []Componen
 		problems = append(problems, ComponentError{Part: "set aside", Error: a.String()})
 	}
 	for _, f := range b.Findings() {
-		p := ComponentError{Part: f.Part, Error: f.Text}
+		p := ComponentError{Part: f.Subsystem, Error: f.Text}
 		if f.Broken {
 			problems = append(problems, p)
 		} else {

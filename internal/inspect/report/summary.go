@@ -17,7 +17,7 @@ type Summary struct {
 	Problems, Warnings Remarks
 	Lines              []SummaryLine
 	Sessions           []status.BGPSession
-	API                string
+	APIServerURL       string
 	NotChecked         []string
 }
 
@@ -79,7 +79,7 @@ func (s Summary) Write(w io.Writer, to layout.Layout) error {
 		l.Add("bgp", FormatCount(len(up), len(s.Sessions), "session", "up"))
 	}
 
-	l.Add("api", s.API)
+	l.Add("api", s.APIServerURL)
 	l.Add("not checked", s.NotChecked...)
 	l.Add("more", "-v shows the full tables")
 	return l.Flush(w)

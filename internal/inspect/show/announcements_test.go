@@ -16,12 +16,12 @@ import (
 func TestAnnouncementsShowNodesPeersAndSessions(t *testing.T) {
 	pool := func(name, addr string, onLAN ...model.L2Advertisement) model.Pool {
 		a := netip.MustParseAddr(addr)
-		return model.Pool{Name: name, Ranges: []model.AddrRange{{First: a, Last: a}}, Advertised: true,
-			Advertisements: onLAN, BGP: []model.BGPAdvertisement{{Length4: 32}}}
+		return model.Pool{Name: name, Ranges: []model.AddrRange{{First: a, Last: a}}, RestrictedByAdvertisements: true,
+			L2Advertisements: onLAN, BGPAdvertisements: []model.BGPAdvertisement{{AggregationLengthV4: 32}}}
 	}
 	w := world(t)
 	w.Snapshot = w.Snapshot.Edit(func(e *model.Editor) {
-		e.SetNode(&model.Node{Name: "node2", NoNetwork: true})
+		e.SetNode(&model.Node{Name: "node2", NetworkUnavailable: true})
 		e.SetLoadBalancing(&model.LoadBalancing{
 			Pools: []model.Pool{pool("routed", "172.30.0.210"), pool("both", "172.30.0.211", model.L2Advertisement{})},
 			Peers: []model.BGPPeer{{Name: "tor", Session: model.BGPSession{Addr: netip.MustParseAddr("172.30.0.1")}}}})

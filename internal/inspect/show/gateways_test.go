@@ -38,7 +38,7 @@ func TestRoutesOfGateways(t *testing.T) {
 	objects.Populate(b)
 	s := b.Current().ForNode(&model.Node{Name: "node1"})
 	view := func(only model.ServiceName) (text, rows string) {
-		v, err := show.NewView("routes", show.World{Snapshot: s, Ingress: route.New(s)}, only)
+		v, err := show.NewView("routes", show.World{Snapshot: s, RoutePlan: route.New(s)}, only)
 		if err != nil {
 			t.Fatal(err)
 		}

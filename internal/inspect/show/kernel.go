@@ -80,7 +80,7 @@ func ruleRows(p *nftables.Plan, readKernel func(nftables.Key) (nftables.Observed
 	out := []Rule{}
 	for _, s := range p.Services {
 		for _, f := range s.Frontends {
-			pool := &s.Pools[f.Pool]
+			pool := &s.Pools[f.PoolIndex]
 			r := Rule{
 				Service:         s.Name.String(),
 				Address:         netip.AddrPortFrom(f.Addr, f.Port),
@@ -90,7 +90,7 @@ func ruleRows(p *nftables.Plan, readKernel func(nftables.Key) (nftables.Observed
 				Verdict:         pool.Class.Verdict.String(),
 				AffinitySeconds: int(pool.Class.Affinity.Seconds()),
 				Masquerade:      f.Masquerade,
-				Sources:         f.SourceRanges,
+				SourceRanges:    f.SourceRanges,
 				Endpoints:       append([]netip.AddrPort{}, pool.Endpoints...),
 			}
 			if readKernel != nil {

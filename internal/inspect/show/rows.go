@@ -61,7 +61,7 @@ type Frontend struct {
 
 // Addresses is the view "addresses".
 type Addresses struct {
-	Origin             string    `json:"origin,omitempty"`  // where the pools are configured
+	PoolSource         string    `json:"origin,omitempty"`  // where the pools are configured
 	NoAllocationReason string    `json:"nothing,omitempty"` // why no addresses are allocated at all
 	Services           []Address `json:"services"`
 	Warnings           []string  `json:"warnings,omitempty"`
@@ -91,12 +91,12 @@ type Announcement struct {
 
 // BGPRouting lists the nodes that advertise an address by BGP, and why the other nodes do not.
 type BGPRouting struct {
-	Entries       []EntryNode       `json:"entries"`
+	Advertisers   []AdvertisingNode `json:"entries"`
 	ExcludedNodes map[string]string `json:"notBy,omitempty"`
 }
 
-// EntryNode is a node that advertises an address to peers.
-type EntryNode struct {
+// AdvertisingNode is a node that advertises an address to peers.
+type AdvertisingNode struct {
 	Node     string              `json:"node"`
 	Peers    []string            `json:"peers"`
 	Draining bool                `json:"draining,omitempty"`
@@ -115,10 +115,10 @@ type Routes struct {
 
 // Host holds the routes of one host name; an empty Host matches every name.
 type Host struct {
-	Host   string  `json:"host"`
-	Class  string  `json:"class,omitempty"` // set only if the IngressClass has its own address
-	Secret string  `json:"secret,omitempty"`
-	Routes []Route `json:"routes"`
+	Host      string  `json:"host"`
+	Class     string  `json:"class,omitempty"` // set only if the IngressClass has its own address
+	TLSSecret string  `json:"secret,omitempty"`
+	Routes    []Route `json:"routes"`
 }
 
 // Route sends one path of a host to a Service. If the proxy itself answers, the Service is empty.
@@ -150,7 +150,7 @@ type Rule struct {
 	Verdict           string           `json:"verdict"`
 	AffinitySeconds   int              `json:"affinitySeconds,omitempty"`
 	Masquerade        bool             `json:"masquerade,omitempty"`
-	Sources           []netip.Prefix   `json:"sources,omitempty"`
+	SourceRanges      []netip.Prefix   `json:"sources,omitempty"`
 	Endpoints         []netip.AddrPort `json:"endpoints"`
 	KernelDifferences []string         `json:"kernel,omitempty"` // how the kernel's rules differ from this row
 }
@@ -225,7 +225,7 @@ func frontendRows(s *model.Snapshot, only model.ServiceName) []Frontend {
 }
 
 func allocationRows(origin string, p *ipam.Plan) Addresses {
-	out := Addresses{Origin: origin, Services: []Address{}}
+	out := Addresses{PoolSource: origin, Services: []Address{}}
 	for _, n := range p.Warnings {
 		out.Warnings = append(out.Warnings, n.String())
 	}
@@ -268,10 +268,10 @@ func announcementRows(list []*announce.Announcement, w World) []Announcement {
 
 func bgpRouting(a *announce.Announcement, sessions map[string][]status.BGPSession) *BGPRouting {
 	entries, skipped := a.BGPAdvertisers()
-	r := &BGPRouting{Entries: []EntryNode{}, ExcludedNodes: skipReasonsByNode(skipped)}
+	r := &BGPRouting{Advertisers: []AdvertisingNode{}, ExcludedNodes: skipReasonsByNode(skipped)}
 	for _, e := range entries {
 		isOtherPeer := func(s status.BGPSession) bool { return !slices.Contains(e.Peers, s.Peer) }
-		r.Entries = append(r.Entries, EntryNode{
+		r.Advertisers = append(r.Advertisers, AdvertisingNode{
 			Node:     e.Node,
 			Peers:    e.Peers,
 			Draining: e.Draining,
@@ -327,11 +327,11 @@ func hostRows(p *route.Plan, class string, showAll bool, isShown func(table.Pool
 	for _, h := range p.Hosts() {
 		host := Host{Host: h.Name, Class: class, Routes: []Route{}}
 		if h.TLS != nil && h.Passthrough == nil {
-			host.Secret = h.TLS.Secret
+			host.TLSSecret = h.TLS.Secret
 		}
 
 		for _, r := range h.AllRules() {
-			usesShownPool := func(s table.PoolUse) bool { return isShown(s.Pool) }
+			usesShownPool := func(s table.PoolReference) bool { return isShown(s.Pool) }
 			if !isShown(r.FirstPool()) && !slices.ContainsFunc(r.Pools(), usesShownPool) {
 				continue
 			}

@@ -34,8 +34,8 @@ var Views = []string{"services", "frontends", "addresses", "announcements", "rou
 type World struct {
 	Snapshot          *model.Snapshot // as the node sees it
 	NodeLocalServices map[model.ServiceName]bool
-	Ingress           *route.Plan
-	Names             dns.View
+	RoutePlan         *route.Plan
+	DNSRecords        dns.View
 	Sessions          []status.BGPSession // the node's BGP sessions; in `minato up`, those of all nodes
 	// KernelState reads the kernel's state of a frontend, for comparison with the plan. If it is nil, nothing is compared.
 	KernelState func(nftables.Key) (nftables.ObservedFrontend, error)
@@ -99,14 +99,14 @@ func viewWithoutKernelState(name string, w World, only model.ServiceName) (View,
 			return errors.Join(announce.WriteText(out, list), writeDSRPorts(out, rows), report.WriteSessions(out, w.Sessions))
 		}}, true
 	case "routes":
-		rows := routeRows(w.Ingress, only)
-		text := w.Ingress.WriteText
+		rows := routeRows(w.RoutePlan, only)
+		text := w.RoutePlan.WriteText
 		if !showAll {
 			text = func(out io.Writer) error { return writeRoutes(rows, out) }
 		}
 		return View{rows, text}, true
 	case "dns":
-		records := w.Names.Records()
+		records := w.DNSRecords.Records()
 		if !showAll {
 			records = slices.DeleteFunc(records, func(r dns.Record) bool { return !belongsToService(r, only) })
 		}
@@ -148,8 +148,8 @@ func addressesView(s *model.Snapshot, only model.ServiceName) View {
 		p.Decisions = slices.DeleteFunc(p.Decisions, func(d ipam.Decision) bool { return d.Service != only })
 	}
 
-	return View{allocationRows(l.Origin, p), func(w io.Writer) error {
-		if _, err := fmt.Fprintf(w, "pools by %s\n\n", l.Origin); err != nil {
+	return View{allocationRows(l.ConfigLocation, p), func(w io.Writer) error {
+		if _, err := fmt.Fprintf(w, "pools by %s\n\n", l.ConfigLocation); err != nil {
 			return err
 		}
 		return p.WriteText(w)

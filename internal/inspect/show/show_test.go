@@ -62,7 +62,7 @@ func world(t *testing.T) show.World {
 	if err := table.Publish(t.Context(), s, func(model.ServiceName) bool { return false }); err != nil {
 		t.Fatal(err)
 	}
-	return show.World{Snapshot: s, Ingress: route.New(s), Names: table.View(), Connections: counted}
+	return show.World{Snapshot: s, RoutePlan: route.New(s), DNSRecords: table.View(), Connections: counted}
 }
 
 // counted returns made-up kernel counters.

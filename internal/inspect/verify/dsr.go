@@ -21,7 +21,7 @@ const maxDSRAttempts = 4
 func (s *Session) createDSRService(ctx context.Context) error {
 	l := &s.layout
 	local := l.services[localBalancerService]
-	if !s.cfg.DSR || len(l.nodes) < 2 || local == nil {
+	if !s.cfg.ProbeDSR || len(l.nodes) < 2 || local == nil {
 		return nil
 	}
 	if source.ConvertService(local).LoadBalancer.StatusAuthor != model.AuthorMinato {

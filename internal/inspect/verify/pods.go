@@ -218,7 +218,7 @@ func stuckReason(pod *corev1.Pod) string {
 	switch {
 	case t.ExitCode == 2: // unknown flag
 		return "the image " + pod.Spec.Containers[0].Image + " is too old for probes; name a newer one with --image"
-	case t.Stuck:
+	case t.IsStuck:
 		return t.Message
 	}
 	return ""

@@ -42,7 +42,7 @@ func Start(ctx context.Context, cfg Config) (*Session, error) {
 	config.RateLimiter = nil
 	config.Timeout = 20 * time.Second
 	config.WarningHandler = rest.NoWarnings{}
-	api, err := kube.NewCommandClient(config)
+	api, err := kube.NewCLIClient(config)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the API: %w", err)
 	}

@@ -31,8 +31,8 @@ type Config struct {
 	LoadBalancers LoadBalancerMode
 	// LoadBalancerClass is the class of those load balancers.
 	LoadBalancerClass string
-	// DSR adds a third load balancer with direct server return, if minato implements the first two.
-	DSR bool
+	// ProbeDSR adds a third load balancer with direct server return, if minato implements the first two.
+	ProbeDSR bool
 	// IngressClass adds an Ingress of this class.
 	IngressClass string
 	// MasqueradeAll declares that the proxy runs with --masquerade-all, for clusters where no ConfigMap shows it.

@@ -9,12 +9,12 @@ import (
 // matchingL2Advertisements returns the pool's L2Advertisements that select at least one of the Services. If pool is nil
 // or requires no advertisement, it returns a single advertisement that allows every node and interface.
 func matchingL2Advertisements(pool *model.Pool, services []*model.Service) []model.L2Advertisement {
-	if pool == nil || !pool.Advertised {
+	if pool == nil || !pool.RestrictedByAdvertisements {
 		return []model.L2Advertisement{{}}
 	}
 
 	var matching []model.L2Advertisement
-	for _, ad := range pool.Advertisements {
+	for _, ad := range pool.L2Advertisements {
 		if selectsAnyService(ad.Services, services) {
 			matching = append(matching, ad)
 		}

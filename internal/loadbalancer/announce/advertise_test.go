@@ -48,7 +48,7 @@ func TestL2AdvertisementsSelectNodesInterfacesAndServices(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			l := pools()
-			l.Pools[0].Advertised, l.Pools[0].Advertisements = true, tt.all
+			l.Pools[0].RestrictedByAdvertisements, l.Pools[0].L2Advertisements = true, tt.all
 			svc := balancer("web", vip, "node1")
 			svc.LoadBalancer.Labels = map[string]string{"app": "web"}
 			a := announce.New(snapshot(l, []*model.Node{node("node1", in("one")), node("node2", in("two"))}, svc)).Lookup(vip)

@@ -117,8 +117,8 @@ func anyChange(t *rapid.T, s *model.Snapshot, name string, names []string) *mode
 			e.SetService(anyService(t, fmt.Sprint("s", rapid.IntRange(0, 3).Draw(t, "service")), names))
 		case "pools":
 			l, rack := pools(), model.Selector{{Key: "rack"}}
-			l.Pools[0].Advertised = true
-			l.Pools[0].Advertisements = []model.L2Advertisement{rapid.SampledFrom([]model.L2Advertisement{{},
+			l.Pools[0].RestrictedByAdvertisements = true
+			l.Pools[0].L2Advertisements = []model.L2Advertisement{rapid.SampledFrom([]model.L2Advertisement{{},
 				{Nodes: model.Selectors{rack}}, {Preferred: []model.NodePreference{{Weight: 1, Nodes: rack}}}}).Draw(t, "")}
 			e.SetLoadBalancing(l)
 		}

@@ -142,9 +142,9 @@ func (a *Announcement) SkippedNodes() []SkippedNode {
 	return append(ineligible, slices.Concat(eligibleByRank[:]...)...)
 }
 
-// RunnerUp returns the node that would announce the address if a.Node were gone, or "" if no other node could. It
+// RunnerUpNode returns the node that would announce the address if a.Node were gone, or "" if no other node could. It
 // evaluates every node in the cluster.
-func (a *Announcement) RunnerUp() string {
+func (a *Announcement) RunnerUpNode() string {
 	if a.election == nil {
 		return ""
 	}

@@ -19,9 +19,9 @@ func addr(s string) netip.Addr { return netip.MustParseAddr(s) }
 var vip = addr("192.0.2.200")
 
 func pools() *model.LoadBalancing {
-	return &model.LoadBalancing{Origin: "a test", Pools: []model.Pool{
+	return &model.LoadBalancing{ConfigLocation: "a test", Pools: []model.Pool{
 		{Name: "near", Ranges: []model.AddrRange{{First: addr("192.0.2.200"), Last: addr("192.0.2.250")}}},
-		{Name: "far", Advertised: true,
+		{Name: "far", RestrictedByAdvertisements: true,
 			Ranges: []model.AddrRange{{First: addr("198.51.100.1"), Last: addr("198.51.100.9")}}},
 		{Name: "six", Ranges: []model.AddrRange{{First: addr("2001:db8::1"), Last: addr("2001:db8::9")}}},
 	}}
@@ -36,7 +36,7 @@ func node(name string, edits ...func(*model.Node)) *model.Node {
 }
 
 func unready(n *model.Node)  { n.Ready = false }
-func excluded(n *model.Node) { n.NoLoadBalancers = true }
+func excluded(n *model.Node) { n.ExcludedFromLoadBalancers = true }
 func leaving(n *model.Node)  { n.Terminating = true }
 
 // balancer is a Service with an address, and one ready endpoint on each of the nodes.
@@ -235,7 +235,7 @@ func TestWhyNobodyAnnounces(t *testing.T) {
 	oneClass.Class = "example.com/other"
 	aside := pools()
 	aside.OtherLoadBalancer = "MetalLB"
-	broken := &model.LoadBalancing{Origin: "a test", Problem: "line 1: bad"}
+	broken := &model.LoadBalancing{ConfigLocation: "a test", Problem: "line 1: bad"}
 	for _, tt := range []struct {
 		name  string
 		pools *model.LoadBalancing
@@ -320,7 +320,8 @@ func anyWorld(t *rapid.T) (w world) {
 	var names []string
 	for i := range rapid.IntRange(0, 6).Draw(t, "nodes") {
 		n := node(fmt.Sprint("n", i))
-		n.Ready, n.NoLoadBalancers = rapid.IntRange(0, 3).Draw(t, "ready") > 0, rapid.IntRange(0, 3).Draw(t, "excluded") == 0
+		n.Ready, n.ExcludedFromLoadBalancers = rapid.IntRange(0, 3).Draw(t, "ready") > 0,
+			rapid.IntRange(0, 3).Draw(t, "excluded") == 0
 		w.nodes, names = append(w.nodes, n), append(names, n.Name)
 	}
 	for i := range rapid.IntRange(0, 8).Draw(t, "services") {
@@ -414,7 +415,7 @@ func TestANodeThatGoesMovesOnlyItsOwnAddresses(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := anyWorld(t)
 		for _, n := range w.nodes {
-			n.NoLoadBalancers = false // when the last that is not excluded goes, the excluded come in
+			n.ExcludedFromLoadBalancers = false // when the last that is not excluded goes, the excluded come in
 		}
 		if len(w.nodes) == 0 {
 			return

@@ -17,15 +17,15 @@ type cluster struct {
 func (c cluster) withChanges(snapshot *model.Snapshot, changes model.Changes) cluster {
 	c.Snapshot = snapshot
 	for _, change := range changes.NodeChanges {
-		if change.Old != nil && !change.Old.NoLoadBalancers {
+		if change.Old != nil && !change.Old.ExcludedFromLoadBalancers {
 			c.numNonExcludedNodes--
 		}
-		if change.New != nil && !change.New.NoLoadBalancers {
+		if change.New != nil && !change.New.ExcludedFromLoadBalancers {
 			c.numNonExcludedNodes++
 		}
 	}
 
-	if changes.Peers {
+	if changes.PeersChanged {
 		c.useElectionV2 = allSupportElectionV2(snapshot.Peers)
 	}
 	return c
@@ -90,7 +90,7 @@ func (c cluster) evaluateNode(node *model.Node) candidate {
 		result.unfitReason = NodeDead
 	case state == model.PeerPartitioned:
 		result.unfitReason = NodePartitioned
-	case node.NoLoadBalancers && c.numNonExcludedNodes > 0:
+	case node.ExcludedFromLoadBalancers && c.numNonExcludedNodes > 0:
 		result.unfitReason = ExcludedByLabel
 		result.unfitOnlyByLabel = hasHeartbeats || !c.LacksAgent(node.Name)
 	case !hasHeartbeats && c.LacksAgent(node.Name):

@@ -182,7 +182,7 @@ func (a *Announcement) nodeDSRPriority(node *model.Node, usable model.Selection)
 	}
 
 	// Fallback means that the node has only terminating endpoints.
-	if usable.Fallback {
+	if usable.UsesTerminating {
 		s.rank += rankTerminating
 	}
 	return dsrPriority{rank: s.rank, notSelectedForL2: unselected, demotionReason: cand.unfitReason}, 0

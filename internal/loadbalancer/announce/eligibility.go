@@ -40,7 +40,7 @@ func newEligibility(addr netip.Addr, services []*model.Service) *eligibility {
 	slices.Sort(e.endpointNodes)
 	e.endpointNodes = slices.Compact(e.endpointNodes)
 
-	forbidsLastResort := func(svc *model.Service) bool { return !svc.LoadBalancer.LastResort }
+	forbidsLastResort := func(svc *model.Service) bool { return !svc.LoadBalancer.AllowExcludedNodes }
 	e.mayUseExcludedNodes = !e.servedByAnyNode && !slices.ContainsFunc(services, forbidsLastResort)
 	return e
 }
@@ -50,7 +50,7 @@ func newEligibility(addr netip.Addr, services []*model.Service) *eligibility {
 func (e *eligibility) needsExcludedNodes(c cluster) bool {
 	isIncludedAndReady := func(name string) bool {
 		node := c.NodeByName(name)
-		if node == nil || node.NoLoadBalancers {
+		if node == nil || node.ExcludedFromLoadBalancers {
 			return false
 		}
 		nodeRank, canServe := e.rankNode(node)
@@ -91,7 +91,7 @@ func (e *eligibility) rankNodeForServices(node *model.Node, services []*model.Se
 		if selection.Verdict != model.Forward {
 			continue
 		}
-		if !selection.Fallback {
+		if !selection.UsesTerminating {
 			return rankReady, true
 		}
 		hasTerminating = true // Fallback means that no backend is ready

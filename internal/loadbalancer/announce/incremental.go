@@ -25,14 +25,14 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	toPlan := servicesByAddr{}
 	// Replan all addresses if a change can affect them all. Otherwise replan only the addresses of changed Services, and
 	// update the other addresses for the changed nodes.
-	if round.replanAll || changes.LoadBalancing || (migrating && len(round.changedNodes) > 0) {
+	if round.replanAll || changes.LoadBalancingChanged || (migrating && len(round.changedNodes) > 0) {
 		next.announcements = model.NewOrderedMap[netip.Addr, *Announcement](netip.Addr.Compare)
 		for svc := range s.Services() {
 			toPlan.markForReplanning(svc, svc)
 		}
 	} else {
 		p.collectChangedAddrs(toPlan, changes.Services)
-		next.announcements = round.applyNodeChanges(p.announcements, toPlan, changes.Peers)
+		next.announcements = round.applyNodeChanges(p.announcements, toPlan, changes.PeersChanged)
 	}
 
 	for addr, names := range toPlan {
@@ -71,7 +71,7 @@ func newPlanRound(previous cluster, snapshot *model.Snapshot, changes model.Chan
 	for _, change := range changes.NodeChanges {
 		names = append(names, change.Name)
 	}
-	if changes.Peers {
+	if changes.PeersChanged {
 		for _, peer := range slices.Concat(previous.Peers, snapshot.Peers) {
 			names = append(names, peer.NodeName)
 		}

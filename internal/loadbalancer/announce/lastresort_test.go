@@ -12,9 +12,10 @@ import (
 func TestExcludedNodesAnnounceAFrontOnlyWhileNoOtherNodeCan(t *testing.T) {
 	at := netip.MustParseAddr("192.0.2.80")
 	l := &model.LoadBalancing{Peers: []model.BGPPeer{{Name: "top", Session: model.BGPSession{Addr: at.Next()}}},
-		Pools: []model.Pool{{Ranges: []model.AddrRange{{First: at, Last: at}}, BGP: []model.BGPAdvertisement{{Length4: 32}}}}}
+		Pools: []model.Pool{{Ranges: []model.AddrRange{{First: at, Last: at}},
+			BGPAdvertisements: []model.BGPAdvertisement{{AggregationLengthV4: 32}}}}}
 	node := func(name string, excluded bool) *model.Node {
-		return &model.Node{Name: name, Ready: true, NoLoadBalancers: excluded, Addrs: []netip.Addr{at.Prev()}}
+		return &model.Node{Name: name, Ready: true, ExcludedFromLoadBalancers: excluded, Addrs: []netip.Addr{at.Prev()}}
 	}
 	front := func(lastResort bool, hosts ...string) *model.Service {
 		slice := new(model.BackendSlice)
@@ -23,7 +24,7 @@ func TestExcludedNodesAnnounceAFrontOnlyWhileNoOtherNodeCan(t *testing.T) {
 				Protocol: model.TCP, Addr: netip.MustParseAddrPort(fmt.Sprintf("10.244.%d.1:80", i))})
 		}
 		return &model.Service{Type: model.TypeLoadBalancer, Proxied: true, ExternalTrafficPolicy: model.Local,
-			LoadBalancerAddrs: []netip.Addr{at}, LoadBalancer: model.AddressRequest{LastResort: lastResort},
+			LoadBalancerAddrs: []netip.Addr{at}, LoadBalancer: model.AddressRequest{AllowExcludedNodes: lastResort},
 			Slices:    []*model.BackendSlice{slice},
 			Frontends: []model.Frontend{{Kind: model.LoadBalancer, Addr: netip.AddrPortFrom(at, 80), Protocol: model.TCP}}}
 	}

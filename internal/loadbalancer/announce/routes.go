@@ -32,9 +32,9 @@ func matchingBGPAdvertisements(pool *model.Pool, services []*model.Service) []*m
 	}
 
 	var matching []*model.BGPAdvertisement
-	for i := range pool.BGP {
-		if selectsAnyService(pool.BGP[i].Services, services) {
-			matching = append(matching, &pool.BGP[i])
+	for i := range pool.BGPAdvertisements {
+		if selectsAnyService(pool.BGPAdvertisements[i].Services, services) {
+			matching = append(matching, &pool.BGPAdvertisements[i])
 		}
 	}
 	return matching
@@ -122,9 +122,9 @@ func (a *Announcement) routesForNode(node *model.Node) ([]Route, Reason) {
 		}
 		selected = true
 
-		prefixLen := ad.Length4
+		prefixLen := ad.AggregationLengthV4
 		if ipv6 {
-			prefixLen = ad.Length6
+			prefixLen = ad.AggregationLengthV6
 		}
 		for i := range lb.Peers {
 			peer := &lb.Peers[i]
@@ -155,9 +155,9 @@ func (c cluster) bgpUnfitReason(n *model.Node) Reason {
 	switch {
 	case !c.LoadBalancing.OwnsBGPSessions(n.Name):
 		return OtherLoadBalancerActive
-	case n.NoNetwork:
+	case n.NetworkUnavailable:
 		return NetworkUnavailable
-	case n.NoLoadBalancers && c.numNonExcludedNodes > 0:
+	case n.ExcludedFromLoadBalancers && c.numNonExcludedNodes > 0:
 		return ExcludedByLabel
 	}
 	return 0
@@ -185,7 +185,7 @@ func NodeBGPPeers(s *model.Snapshot, node string) []model.BGPPeer {
 func (p *Plan) DiffRoutes(older *Plan, node string, changed func(netip.Addr, *Announcement)) {
 	// A change of the node itself can affect the routes of every address.
 	reportAll := older.cluster.Snapshot == nil || p.cluster.Snapshot == nil ||
-		!SameNodeRoutes(older.cluster.NodeByName(node), p.cluster.NodeByName(node))
+		!SameRouteInputs(older.cluster.NodeByName(node), p.cluster.NodeByName(node))
 
 	// Report the removed addresses, and the replanned ones unless all addresses are reported below. Replanning an address
 	// replaces its eligibility, so a different pointer identifies it.
@@ -227,17 +227,17 @@ func (a *Announcement) usesBGPWithClusterPolicy() bool {
 	return a != nil && a.UsesBGP() && !slices.ContainsFunc(a.eligibility.services, isLocal)
 }
 
-// SameNodeRoutes reports whether two versions of a node agree in all fields that affect its BGP routes. Either may be
+// SameRouteInputs reports whether two versions of a node agree in all fields that affect its BGP routes. Either may be
 // nil.
-func SameNodeRoutes(a, b *model.Node) bool {
+func SameRouteInputs(a, b *model.Node) bool {
 	if a == b {
 		return true
 	}
 	if a == nil || b == nil {
 		return false
 	}
-	return a.NoNetwork == b.NoNetwork &&
-		a.NoLoadBalancers == b.NoLoadBalancers &&
+	return a.NetworkUnavailable == b.NetworkUnavailable &&
+		a.ExcludedFromLoadBalancers == b.ExcludedFromLoadBalancers &&
 		a.Terminating == b.Terminating &&
 		maps.Equal(a.Labels, b.Labels)
 }

@@ -14,7 +14,8 @@ import (
 func routed(edits ...func(*model.LoadBalancing)) *model.LoadBalancing {
 	l := pools()
 	for i := range l.Pools {
-		l.Pools[i].Advertised, l.Pools[i].BGP = true, []model.BGPAdvertisement{{Length4: 32, Length6: 128}}
+		l.Pools[i].RestrictedByAdvertisements, l.Pools[i].BGPAdvertisements = true,
+			[]model.BGPAdvertisement{{AggregationLengthV4: 32, AggregationLengthV6: 128}}
 	}
 	l.Peers = []model.BGPPeer{{Name: "left", Session: model.BGPSession{Addr: addr("192.0.2.1")}},
 		{Name: "right", Session: model.BGPSession{Addr: addr("192.0.2.2")}}}
@@ -54,30 +55,34 @@ func TestWhichNodesAdvertiseAnAddress(t *testing.T) {
 		{name: "a node that is leaving drains", node: leaving, want: "a>left,right! " + b},
 		{name: "none without an endpoint", service: balancer("web", vip), want: announce.NoEndpoint.String()},
 		{name: "also one that is not Ready", node: func(n *model.Node) { n.Ready = false }, want: a + b},
-		{name: "not one without a network", node: func(n *model.Node) { n.NoNetwork = true },
+		{name: "not one without a network", node: func(n *model.Node) { n.NetworkUnavailable = true },
 			want: b + "a: " + announce.NetworkUnavailable.String()},
-		{name: "not one that is excluded", node: func(n *model.Node) { n.NoLoadBalancers = true },
+		{name: "not one that is excluded", node: func(n *model.Node) { n.ExcludedFromLoadBalancers = true },
 			want: b + "a: " + announce.ExcludedByLabel.String()},
-		{name: "those that the advertisement selects", config: func(l *model.LoadBalancing) { l.Pools[0].BGP[0].Nodes = rack },
+		{name: "those that the advertisement selects", config: func(l *model.LoadBalancing) {
+			l.Pools[0].BGPAdvertisements[0].Nodes = rack
+		},
 			want: b + "a: " + announce.NotSelectedForBGP.String()},
 		{name: "to the peers that select them", config: func(l *model.LoadBalancing) { l.Peers[0].Nodes = rack },
 			want: "a>right " + b},
 		{name: "to the peers that the advertisement names", config: func(l *model.LoadBalancing) {
-			l.Pools[0].BGP[0].Peers, l.Peers[0].Nodes = []string{"left"}, rack
+			l.Pools[0].BGPAdvertisements[0].Peers, l.Peers[0].Nodes = []string{"left"}, rack
 		}, want: "b>left a: " + announce.NoBGPPeer.String()},
 		{name: "to the peers that carry the family", service: balancer("web", addr("2001:db8::1"), "a"),
 			config: func(l *model.LoadBalancing) { l.Peers[1].Session.DualStack = true }, want: "a>right b>right "},
 		{name: "none for a Service that is not selected",
-			config: func(l *model.LoadBalancing) { l.Pools[0].BGP[0].Services = rack }, want: announce.NoAdvertisement.String()},
+			config: func(l *model.LoadBalancing) {
+				l.Pools[0].BGPAdvertisements[0].Services = rack
+			}, want: announce.NoAdvertisement.String()},
 		{name: "none outside the pools", service: balancer("web", addr("203.0.113.1"), "a"), want: announce.NoPool.String()},
 		{name: "none outside the pools while one has an error", service: balancer("web", addr("203.0.113.1"), "a"),
 			config: func(l *model.LoadBalancing) { l.Problem = "a mistake" }, want: "and on the LAN"},
 		{name: "beside layer 2", want: a + b + "and on the LAN",
-			config: func(l *model.LoadBalancing) { l.Pools[0].Advertisements = []model.L2Advertisement{{}} }},
+			config: func(l *model.LoadBalancing) { l.Pools[0].L2Advertisements = []model.L2Advertisement{{}} }},
 		{name: "none beside MetalLB", config: func(l *model.LoadBalancing) { l.OtherLoadBalancer = "MetalLB" },
 			want: announce.OtherLoadBalancerActive.String()},
 		{name: "but those that were taken over, and only by BGP", config: func(l *model.LoadBalancing) {
-			l.OtherLoadBalancer, l.TakenOverNodes, l.Pools[0].Advertisements = "MetalLB", []string{"b"},
+			l.OtherLoadBalancer, l.TakenOverNodes, l.Pools[0].L2Advertisements = "MetalLB", []string{"b"},
 				[]model.L2Advertisement{{}}
 		}, want: b + "a: " + announce.OtherLoadBalancerActive.String()},
 	} {
@@ -134,7 +139,7 @@ func TestOnlyChangesThatConcernANodeMakeItLookAtRoutes(t *testing.T) {
 	for i := range 20 {
 		services = append(services, balancer(fmt.Sprint("s", i), addr(fmt.Sprint("192.0.2.", 200+i)), "a"))
 	}
-	both := routed(func(l *model.LoadBalancing) { l.Pools[0].Advertisements = []model.L2Advertisement{{}} })
+	both := routed(func(l *model.LoadBalancing) { l.Pools[0].L2Advertisements = []model.L2Advertisement{{}} })
 	first := routedSnapshot(both, node("a"), services...)
 	for name, tt := range map[string]struct {
 		edit func(*model.Editor)

@@ -145,8 +145,8 @@ func TestOnlyNodesWithTheOlderServicesPodsAdvertiseByBGP(t *testing.T) {
 // edgePools lets only the nodes with the label edge announce.
 func edgePools() *model.LoadBalancing {
 	l := pools()
-	l.Pools[0].Advertised = true
-	l.Pools[0].Advertisements = []model.L2Advertisement{{Nodes: model.Selectors{{{Key: "edge"}}}}}
+	l.Pools[0].RestrictedByAdvertisements = true
+	l.Pools[0].L2Advertisements = []model.L2Advertisement{{Nodes: model.Selectors{{{Key: "edge"}}}}}
 	return l
 }
 

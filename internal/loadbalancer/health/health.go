@@ -20,9 +20,9 @@ import (
 
 // Check is the health check state of one Service on one node.
 type Check struct {
-	Service    model.ServiceName
-	Port       uint16
-	IPv4, IPv6 int // the number of distinct ready endpoint addresses on this node, per IP family
+	Service                            model.ServiceName
+	Port                               uint16
+	NumIPv4Endpoints, NumIPv6Endpoints int // the number of distinct ready endpoint addresses on this node, per IP family
 }
 
 // Plan holds the Checks of a node. It is immutable; a nil Plan has none.
@@ -81,7 +81,7 @@ func planService(svc *model.Service, node *model.Node) (check Check, ok bool) {
 				PortName: port.Name,
 			}
 			selection := model.Select(svc, frontend, node, model.Outside)
-			if selection.Fallback {
+			if selection.UsesTerminating {
 				continue // the backends are all terminating
 			}
 			for _, b := range selection.Backends {
@@ -93,9 +93,9 @@ func planService(svc *model.Service, node *model.Node) (check Check, ok bool) {
 	check = Check{Service: svc.Name, Port: svc.HealthCheckNodePort}
 	for a := range addrs {
 		if a.Is6() {
-			check.IPv6++
+			check.NumIPv6Endpoints++
 		} else {
-			check.IPv4++
+			check.NumIPv4Endpoints++
 		}
 	}
 	return check, true
@@ -106,10 +106,10 @@ func needsHealthCheck(svc *model.Service) bool {
 	return svc.Proxied && isLocalLoadBalancer && svc.HealthCheckNodePort != 0
 }
 
-// Min returns c with the endpoint count of each IP family capped at the count in other.
-func (c Check) Min(other Check) Check {
-	c.IPv4 = min(c.IPv4, other.IPv4)
-	c.IPv6 = min(c.IPv6, other.IPv6)
+// WithMinEndpoints returns c with the endpoint count of each IP family capped at the count in other.
+func (c Check) WithMinEndpoints(other Check) Check {
+	c.NumIPv4Endpoints = min(c.NumIPv4Endpoints, other.NumIPv4Endpoints)
+	c.NumIPv6Endpoints = min(c.NumIPv6Endpoints, other.NumIPv6Endpoints)
 	return c
 }
 
@@ -123,9 +123,9 @@ type Response struct {
 // Response returns the response to a health check that arrived over IPv4 or IPv6. If healthy is false, the check fails
 // regardless of the endpoints, because the node's data path may be out of date.
 func (c Check) Response(ipv6, healthy bool) Response {
-	endpoints := c.IPv4
+	endpoints := c.NumIPv4Endpoints
 	if ipv6 {
-		endpoints = c.IPv6
+		endpoints = c.NumIPv6Endpoints
 	}
 
 	resp := Response{Status: 503, Weight: strconv.Itoa(endpoints)}

@@ -63,7 +63,7 @@ func TestCountsReadyAddressesOfTheNode(t *testing.T) {
 			backend("[fd00:244:1::3]:8080", "node1")}, 1, 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			want := Check{Service: web, Port: 30081, IPv4: c.ipv4, IPv6: c.ipv6}
+			want := Check{Service: web, Port: 30081, NumIPv4Endpoints: c.ipv4, NumIPv6Endpoints: c.ipv6}
 			if got := plan(balanced(nil, c.backends...)).Checks[web]; got != want {
 				t.Errorf("got %+v, want %+v", got, want)
 			}
@@ -91,20 +91,20 @@ func TestNextLooksAtWhatDiffers(t *testing.T) {
 	p := (*Plan)(nil).Next(snap)
 	other := balanced(func(s *model.Service) { s.Name.Name, s.HealthCheckNodePort = "other", 30082 })
 	p = p.Next(snap.Edit(func(e *model.Editor) { e.SetService(other) }).ForNode(node1))
-	if len(p.Checks) != 2 || p.Checks[web].IPv4 != 1 {
+	if len(p.Checks) != 2 || p.Checks[web].NumIPv4Endpoints != 1 {
 		t.Errorf("after another Service came: %v", p.Checks)
 	}
 	p = p.Next(snap)
 	if len(p.Checks) != 1 {
 		t.Errorf("after it went: %v", p.Checks)
 	}
-	if p = p.Next(snap.ForNode(&model.Node{Name: "node2"})); p.Checks[web].IPv4 != 0 {
+	if p = p.Next(snap.ForNode(&model.Node{Name: "node2"})); p.Checks[web].NumIPv4Endpoints != 0 {
 		t.Errorf("on another node: %v", p.Checks)
 	}
 }
 
 func TestAnswerIsThatOfKubeProxy(t *testing.T) {
-	c := Check{Service: web, Port: 30081, IPv4: 2}
+	c := Check{Service: web, Port: 30081, NumIPv4Endpoints: 2}
 	const body = "{\n\t\"service\": {\n\t\t\"namespace\": \"default\",\n\t\t\"name\": \"web\"\n\t},\n\t\"localEndpoints\": "
 	for _, x := range []struct {
 		name          string
@@ -128,7 +128,7 @@ func TestPortsWithSharesDoNotMakeANodeHealthy(t *testing.T) {
 		s.Shares = map[string][]model.ServiceShare{
 			"https": {{Share: model.Share{Weight: 1}, Target: target, PortName: "http"}}}
 	}, backend("10.244.2.2:8080", "node2"))
-	if c, ok := plan(s).Checks[web]; !ok || c.IPv4 != 0 {
+	if c, ok := plan(s).Checks[web]; !ok || c.NumIPv4Endpoints != 0 {
 		t.Errorf("got %+v, want no endpoints", c)
 	}
 }

@@ -240,7 +240,7 @@ func (a *allocator) assignFromPools(req *request, family *familyRequest) {
 		if !isEligiblePool(pool, req.svc) {
 			continue
 		}
-		if addr, ok := a.findFreeAddr(pool, family.ipv6, want.PreferLast); ok {
+		if addr, ok := a.findFreeAddr(pool, family.ipv6, want.PreferLastAddress); ok {
 			a.assignAddr(req, family, addr, pool)
 			return
 		}

@@ -77,7 +77,7 @@ func (ia *IncrementalAllocator) syncAllocator(last, s *model.Snapshot) ServiceSe
 		changes = model.Diff(last, s)
 	}
 
-	if last == nil || changes.LoadBalancing || NodeChangesAffectPlan(s.LoadBalancing, changes.NodeChanges) {
+	if last == nil || changes.LoadBalancingChanged || NodeChangesAffectPlan(s.LoadBalancing, changes.NodeChanges) {
 		ia.allocator = newAllocator(s)
 		dirty := ServiceSet{}
 		for svc := range s.Services() {

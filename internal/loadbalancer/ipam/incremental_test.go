@@ -25,7 +25,7 @@ func anyService(t *rapid.T, name string) *model.Service {
 	case 3:
 		s.LoadBalancer.Class = "another"
 	case 4:
-		s.LoadBalancer.PreferLast = true
+		s.LoadBalancer.PreferLastAddress = true
 	}
 	return s
 }

@@ -96,8 +96,8 @@ func decideWithoutPools(config *model.LoadBalancing, services []*model.Service, 
 		}
 
 		d := Decision{Service: svc.Name, PreviousAddrs: recent.statusAddrs(svc)}
-		if config.Advice != "" {
-			d.Problem = allocationProblemf("no addresses are set aside for load balancers").Fixf("%s", config.Advice)
+		if config.NoPoolAdvice != "" {
+			d.Problem = allocationProblemf("no addresses are set aside for load balancers").Fixf("%s", config.NoPoolAdvice)
 		}
 		if len(d.PreviousAddrs) > 0 {
 			d.ReleaseReason = "there are no pools any more"

@@ -35,7 +35,7 @@ func of(p model.Pool, namespaces []string, services ...model.Selector) model.Poo
 }
 
 func pools(all ...model.Pool) *model.LoadBalancing {
-	return &model.LoadBalancing{Pools: all, Origin: "a test"}
+	return &model.LoadBalancing{Pools: all, ConfigLocation: "a test"}
 }
 
 // balancer is a Service of type LoadBalancer with one port.
@@ -78,7 +78,7 @@ func created(second int) func(*model.Service) {
 	return func(s *model.Service) { s.Created = time.Unix(int64(second), 0) }
 }
 
-func prefersLast(s *model.Service) { s.LoadBalancer.PreferLast = true }
+func prefersLast(s *model.Service) { s.LoadBalancer.PreferLastAddress = true }
 
 func dualStack(s *model.Service) { s.ClusterIPs = addrs("10.96.0.20", "fd00:96::20") }
 
@@ -204,7 +204,7 @@ func TestWhoGetsWhat(t *testing.T) {
 		},
 		{
 			"a pool that is announced by BGP",
-			pools(model.Pool{Name: "one", BGP: []model.BGPAdvertisement{{}}, AutoAssign: true,
+			pools(model.Pool{Name: "one", BGPAdvertisements: []model.BGPAdvertisement{{}}, AutoAssign: true,
 				Ranges: pool("", "192.0.2.200", "192.0.2.210").Ranges}),
 			[]*model.Service{balancer("a"), balancer("b", has("192.0.2.200"))},
 			[]string{"a 192.0.2.201", "b 192.0.2.200"},
@@ -281,7 +281,8 @@ func TestWhoGetsWhat(t *testing.T) {
 			[]string{"a 192.0.2.200", "b 192.0.2.201"},
 		},
 		{
-			"what it has, while no configuration can be read", &model.LoadBalancing{Problem: "line 1: bad", Origin: "a test"},
+			"what it has, while no configuration can be read",
+			&model.LoadBalancing{Problem: "line 1: bad", ConfigLocation: "a test"},
 			[]*model.Service{balancer("a", has("192.0.2.200")), balancer("b")},
 			[]string{"a 192.0.2.200", "b "},
 		},
@@ -316,7 +317,7 @@ func TestWhoGetsWhat(t *testing.T) {
 
 func TestWithoutAPoolServicesWaitForOneOrForSomebodyElse(t *testing.T) {
 	for advice, want := range map[string][]string{"": nil, "give a range": {"default/a: give a range"}} {
-		p := ipam.Allocate(snapshot(&model.LoadBalancing{Advice: advice}, balancer("a"),
+		p := ipam.Allocate(snapshot(&model.LoadBalancing{NoPoolAdvice: advice}, balancer("a"),
 			balancer("theirs", class("example.com/theirs"))), nil)
 		var got []string
 		for _, d := range p.Decisions {
@@ -372,7 +373,7 @@ func TestWhyNot(t *testing.T) {
 			`"192.0.2.200" is in pool "one", and the Service asks for pool "far"`},
 		{"of a family that the Service does not have", pools(one), balancer("x", has("192.0.2.200"), asks("2001:db8::1")),
 			`"2001:db8::1" is of an IP family that the Service does not have`},
-		{"a configuration that cannot be read", &model.LoadBalancing{Origin: "ConfigMap a/b", Problem: "line 3: bad"},
+		{"a configuration that cannot be read", &model.LoadBalancing{ConfigLocation: "ConfigMap a/b", Problem: "line 3: bad"},
 			balancer("a"), "there are no pools, because of an error in ConfigMap a/b: line 3: bad"},
 		{"a pool for another namespace", pools(of(one, []string{"shop"})), balancer("a"),
 			`no available IPs: pool "one" does not serve namespace default`},
@@ -419,7 +420,8 @@ func TestWhatWasWrittenCountsBeforeTheSnapshotShowsIt(t *testing.T) {
 func TestARangeOutsideTheNetworkIsWarnedOf(t *testing.T) {
 	l := pools(pool("in", "192.0.2.200", "192.0.2.201"), pool("out", "198.51.100.1", "198.51.100.2"),
 		pool("half", "192.0.2.250", "192.0.3.2"),
-		model.Pool{Name: "far", BGP: []model.BGPAdvertisement{{}}, Ranges: pool("", "203.0.113.1", "203.0.113.2").Ranges},
+		model.Pool{Name: "far", BGPAdvertisements: []model.BGPAdvertisement{{}},
+			Ranges: pool("", "203.0.113.1", "203.0.113.2").Ranges},
 		pool("six", "2001:db8::1", "2001:db8::2"))
 	l.Networks = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
 	var warned []string

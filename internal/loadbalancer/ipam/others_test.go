@@ -11,7 +11,7 @@ import (
 func TestWhichStatusIsLeftToItsAuthor(t *testing.T) {
 	lan := pool("lan", "192.0.2.200", "192.0.2.210")
 	elsewhere, ofClass, waiting := pools(lan), pools(lan), pools()
-	elsewhere.HasPoolsInOtherNamespaces, ofClass.Class, waiting.Advice = true, "example.com/lan", "create a pool"
+	elsewhere.HasPoolsInOtherNamespaces, ofClass.Class, waiting.NoPoolAdvice = true, "example.com/lan", "create a pool"
 	const inside, outside = "192.0.2.200", "198.51.100.1"
 	for name, c := range map[string]struct {
 		pools      *model.LoadBalancing
@@ -52,7 +52,7 @@ func TestAPoolOnNoLinkIsReportedIfTheNodeMayAnnounceIt(t *testing.T) {
 		"for other nodes":  {"198.51.100.0/24", otherNodes, 0},
 	} {
 		l := pools(pool("lan", "192.0.2.200", "192.0.2.210"))
-		l.Pools[0].Advertised, l.Pools[0].Advertisements = true, []model.L2Advertisement{{Nodes: c.nodes}}
+		l.Pools[0].RestrictedByAdvertisements, l.Pools[0].L2Advertisements = true, []model.L2Advertisement{{Nodes: c.nodes}}
 		l.AllocatorNetworks = &model.NodeNetworks{Node: "node1", Networks: []netip.Prefix{netip.MustParsePrefix(c.network)}}
 		if got := ipam.Allocate(snapshot(l), nil).Warnings; len(got) != c.warnings {
 			t.Errorf("%s: %+v", name, got)

@@ -19,7 +19,7 @@ func TestTheSearchSkipsPodRangesInAnIPv6Pool(t *testing.T) {
 				Ranges: []model.AddrRange{model.RangeFromPrefix(netip.MustParsePrefix("fd00::/62"))}}}})
 			e.SetService(&model.Service{Name: model.ServiceName{Namespace: "default", Name: "web"}, Proxied: true,
 				Type: model.TypeLoadBalancer, ClusterIPs: []netip.Addr{netip.MustParseAddr("fd96::1")},
-				LoadBalancer: model.AddressRequest{PreferLast: last}})
+				LoadBalancer: model.AddressRequest{PreferLastAddress: last}})
 		})
 		if d := ipam.Allocate(s, nil).Decisions[0]; !slices.Equal(d.Addrs, []netip.Addr{netip.MustParseAddr(want)}) {
 			t.Errorf("got %+v, want %s", d, want)

@@ -15,7 +15,7 @@ import (
 
 // anyPools draws a few small pools without overlap, so that addresses run out and meet nodes.
 func anyPools(t *rapid.T) *model.LoadBalancing {
-	l := &model.LoadBalancing{Origin: "a test"}
+	l := &model.LoadBalancing{ConfigLocation: "a test"}
 	next := netip.MustParseAddr("192.0.2.8")
 	for i := range rapid.IntRange(1, 3).Draw(t, "pools") {
 		p := model.Pool{Name: fmt.Sprint("pool", i), AutoAssign: rapid.Bool().Draw(t, "auto"),

@@ -46,7 +46,7 @@ func (a *allocator) describePools() string {
 }
 
 func (a *allocator) describeConfigError() string {
-	return "there are no pools, because of an error in " + a.config.Origin + ": " + a.config.Problem
+	return "there are no pools, because of an error in " + a.config.ConfigLocation + ": " + a.config.Problem
 }
 
 // explainExhaustion explains why no pool has a free address of one IP family for a Service.
@@ -128,7 +128,7 @@ func (a *allocator) apiAddrHint(svc *model.Service) string {
 func checkNodeNetworks(config *model.LoadBalancing) []model.ConfigNote {
 	var warnings []model.ConfigNote
 	for _, pool := range config.Pools {
-		if len(pool.BGP) > 0 {
+		if len(pool.BGPAdvertisements) > 0 {
 			continue
 		}
 

@@ -17,7 +17,7 @@ func ExplainOutsideSubnet(
 	config *model.LoadBalancing, formerNetworks []netip.Prefix, addr netip.Addr,
 ) (reason, advice string, stranded bool) {
 	pool := config.PoolByAddr(addr)
-	if pool == nil || len(pool.BGP) > 0 || model.PrefixesContain(config.Networks, addr) {
+	if pool == nil || len(pool.BGPAdvertisements) > 0 || model.PrefixesContain(config.Networks, addr) {
 		return "", "", false
 	}
 
@@ -51,7 +51,8 @@ func checkInterfaceNetworks(s *model.Snapshot) []model.ConfigNote {
 
 	var warnings []model.ConfigNote
 	for _, pool := range s.LoadBalancing.Pools {
-		if len(pool.BGP) > 0 || (pool.Advertised && !slices.ContainsFunc(pool.Advertisements, selectsNode)) {
+		if len(pool.BGPAdvertisements) > 0 ||
+			(pool.RestrictedByAdvertisements && !slices.ContainsFunc(pool.L2Advertisements, selectsNode)) {
 			continue
 		}
 

@@ -33,7 +33,7 @@ func TestRevertLeavesTheFieldsOfMinatoDNSToHelm(t *testing.T) {
 		w.run(Switch)
 		w.run(Revert)
 		d := must(w.api.AppsV1().Deployments(preflight.SystemNamespace).Get(background,
-			preflight.DNSName, metav1.GetOptions{}))
+			preflight.DNSWorkloadName, metav1.GetOptions{}))
 		if len(d.ManagedFields) != 1 || d.ManagedFields[0].Manager != "helm" {
 			t.Errorf("the fields belong to %v", d.ManagedFields)
 		}

@@ -224,7 +224,7 @@ func (b *lbMigration) rollBackStep(ctx context.Context, entry *journalEntry, nod
 		err = b.handOver(ctx, entry, nodes, opposite)
 	}
 
-	entry.Down = nil // the next run checks the sessions again
+	entry.DownPeersByNode = nil // the next run checks the sessions again
 	err = errors.Join(err, b.journal.saveEntry(ctx, unit, entry))
 	if err != nil {
 		return fmt.Errorf("%w\nthe step could not be rolled back either: %w\n%s", cause, err, advice)

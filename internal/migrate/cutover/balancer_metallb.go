@@ -122,7 +122,7 @@ func (b *lbMigration) awaitMetalLBGone(ctx context.Context) error {
 		}
 
 		for _, pod := range pods.Items {
-			if metalLBPod, ok := source.ConvertMetalLBPod(&pod); ok && !metalLBPod.Idle {
+			if metalLBPod, ok := source.ConvertMetalLBPod(&pod); ok && !metalLBPod.IsStopped {
 				return fmt.Errorf("minato allocates no addresses, because pod %s/%s has a label of MetalLB; delete it, and "+
 					"run the command again", pod.Namespace, pod.Name)
 			}

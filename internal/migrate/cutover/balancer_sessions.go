@@ -37,14 +37,14 @@ func (b *lbMigration) recordDownSessions(ctx context.Context, entry *journalEntr
 		return err
 	}
 
-	if b.Agents == nil || !b.agentsCanPeer() {
+	if b.AgentClient == nil || !b.agentsCanPeer() {
 		// Clear the client, so that later steps skip their session checks too.
-		b.Agents = nil
+		b.AgentClient = nil
 		b.logf("warning: BGP sessions are not checked; the migration only waits for pods")
 		return nil
 	}
 
-	if entry.Down != nil {
+	if entry.DownPeersByNode != nil {
 		return nil
 	}
 
@@ -82,7 +82,7 @@ func (b *lbMigration) recordDownSessions(ctx context.Context, entry *journalEntr
 			"check", err)
 	}
 
-	entry.Down = down
+	entry.DownPeersByNode = down
 	return nil
 }
 
@@ -129,7 +129,7 @@ func (b *lbMigration) connectionsByPort(ctx context.Context, node string,
 			continue
 		}
 
-		conns, err := b.Agents.Connections(ctx, node, port)
+		conns, err := b.AgentClient.Connections(ctx, node, port)
 		if err != nil {
 			return nil, err
 		}
@@ -150,8 +150,8 @@ func isConnectionToPeer(conn report.Connection, peer *model.BGPPeer) bool {
 // awaitSessions waits until the new BGP speaker of a node has all the sessions that were up before the migration.
 func (b *lbMigration) awaitSessions(ctx context.Context, entry *journalEntry, node string, direction Direction) error {
 	peers := slices.DeleteFunc(announce.NodeBGPPeers(b.cluster.LoadBalancers, node),
-		func(p model.BGPPeer) bool { return slices.Contains(entry.Down[node], p.Name) })
-	if b.Agents == nil || len(peers) == 0 {
+		func(p model.BGPPeer) bool { return slices.Contains(entry.DownPeersByNode[node], p.Name) })
+	if b.AgentClient == nil || len(peers) == 0 {
 		return nil
 	}
 
@@ -165,7 +165,7 @@ func (b *lbMigration) awaitSessions(ctx context.Context, entry *journalEntry, no
 // checkMetalLBSessions returns an error unless a node's agent has closed its sessions and MetalLB is connected to all
 // peers.
 func (b *lbMigration) checkMetalLBSessions(ctx context.Context, node string, peers []model.BGPPeer) error {
-	agentReport, err := b.Agents.AgentReport(ctx, node)
+	agentReport, err := b.AgentClient.AgentReport(ctx, node)
 	if err != nil {
 		return err
 	}
@@ -232,7 +232,7 @@ func lacksRoutes(s status.BGPSession, planned int) bool {
 // establishedSessions returns the agent's session with each of the peers, or an error if one is not up.
 func (b *lbMigration) establishedSessions(ctx context.Context, node string,
 	peers []model.BGPPeer) (up []status.BGPSession, err error) {
-	agentReport, err := b.Agents.AgentReport(ctx, node)
+	agentReport, err := b.AgentClient.AgentReport(ctx, node)
 	if err != nil {
 		return nil, err
 	}

@@ -218,7 +218,7 @@ func TestAgentsThatCannotBeAskedStopOnlyASwitch(t *testing.T) {
 		same(t, r.world, before, r.state())
 		r.set(func() { r.outage = true })
 		unverified := r.config(Switch)
-		if unverified.Agents = nil; Run(background, unverified) != nil {
+		if unverified.AgentClient = nil; Run(background, unverified) != nil {
 			t.Fatal(&r.log)
 		}
 		r.run(Revert)

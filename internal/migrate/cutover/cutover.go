@@ -45,9 +45,9 @@ type Config struct {
 	StartProbes func(ctx context.Context, image string, nodes []string) (Prober, error)
 	// ProbeHTTP sends the requests that verify an Ingress migration. If it is nil, Ingresses are not verified.
 	ProbeHTTP HTTPProber
-	// Agents reports the state of BGP sessions. If it is nil, a load balancer migration only waits for pods.
-	Agents   AgentClient
-	Progress io.Writer
+	// AgentClient reports the state of BGP sessions. If it is nil, a load balancer migration only waits for pods.
+	AgentClient AgentClient
+	Progress    io.Writer
 }
 
 // migrator holds the state of one call to Run.
@@ -214,7 +214,7 @@ func (m *migrator) checkFindings(components []preflight.Component) error {
 }
 
 // isRelevant reports whether a preflight finding concerns a component and Ingress class that this run switches.
-func (m *migrator) isRelevant(finding preflight.Item, components []preflight.Component) bool {
+func (m *migrator) isRelevant(finding preflight.Finding, components []preflight.Component) bool {
 	if m.Direction == Revert || finding.Level == preflight.Note || finding.Topic == preflight.TopicUnfinished {
 		return false
 	}
@@ -306,7 +306,7 @@ func (m *migrator) recoverFromFailure(ctx context.Context, unit migrationUnit, p
 	}
 
 	// If a switch was undone and the old provider serves again, `helm uninstall` no longer needs to be blocked.
-	removeGuard := m.Direction == Switch && entry.FromServed
+	removeGuard := m.Direction == Switch && entry.SourceWasServing
 	rolledBackErr := fmt.Errorf("the migration was rolled back: %w", err)
 	return errors.Join(rolledBackErr, m.journal.removeEntry(ctx, unit, removeGuard))
 }
@@ -353,31 +353,31 @@ func (m *migrator) canRollBackToMinato(component preflight.Component, p plan, en
 
 // isMinatoDown reports whether a minato workload that served the component before the revert is down.
 func (m *migrator) isMinatoDown(component preflight.Component, entry *journalEntry) bool {
-	needsAgents := component == preflight.Proxy || entry.Agents != nil
+	needsAgents := component == preflight.Proxy || entry.AgentDNSRoutes != nil
 	if needsAgents && m.cluster.IsWorkloadDown(preflight.AgentName) {
 		return true
 	}
 
-	needsDNSPods := component == preflight.DNS && entry.FromServed
-	return needsDNSPods && m.cluster.IsWorkloadDown(preflight.DNSName)
+	needsDNSPods := component == preflight.DNS && entry.SourceWasServing
+	return needsDNSPods && m.cluster.IsWorkloadDown(preflight.DNSWorkloadName)
 }
 
 // rollBack restores the state that the journal entry recorded before the migration.
 func (m *migrator) rollBack(ctx context.Context, component preflight.Component, p plan, entry *journalEntry) error {
 	// Restart the old provider only if it served before the migration.
-	if entry.FromServed {
+	if entry.SourceWasServing {
 		if err := p.from.start(ctx); err != nil {
 			return err
 		}
 	}
 
-	if err := p.setDNSRoutes(ctx, entry.Agents); err != nil {
+	if err := p.setDNSRoutes(ctx, entry.AgentDNSRoutes); err != nil {
 		return err
 	}
 
 	// Stop the new provider only if this migration started it, and something else can serve in its place.
-	hasFallback := entry.FromServed || entry.Agents != nil
-	if !entry.ToServed && hasFallback {
+	hasFallback := entry.SourceWasServing || entry.AgentDNSRoutes != nil
+	if !entry.TargetWasServing && hasFallback {
 		if err := p.to.stop(ctx); err != nil {
 			return err
 		}

@@ -127,16 +127,20 @@ func TestAFailedMoveIsUndone(t *testing.T) {
 		want      string
 	}{
 		{"plain", Switch, preflight.Proxy, func(w *world) { w.broken = agent }, "n2 without kube-proxy is worse"},
-		{"plain", Switch, preflight.DNS, func(w *world) { w.broken = preflight.DNSName }, "pod minato-dns-"},
+		{"plain", Switch, preflight.DNS, func(w *world) { w.broken = preflight.DNSWorkloadName }, "pod minato-dns-"},
 		{"plain", Revert, preflight.Proxy, func(w *world) { w.broken = kubeProxy }, "n2 without minato-agent is worse"},
 		{"plain", Revert, preflight.Proxy, func(w *world) { w.stuck = kubeProxy }, "wait for kube-proxy on n2"},
 		{"plain", Revert, preflight.Proxy, func(w *world) { w.silent = true }, "kube-proxy has no rules"},
 		{"plain", Revert, preflight.DNS, func(w *world) { w.broken = "coredns" }, "pod coredns-"},
 		{"plain", Revert, preflight.DNS, func(w *world) { w.stuck = "coredns" }, "is not ready"},
-		{"CoreDNS's chart", Switch, preflight.DNS, func(w *world) { w.broken = preflight.DNSName }, "pod minato-dns-"},
+		{"CoreDNS's chart", Switch, preflight.DNS, func(w *world) {
+			w.broken = preflight.DNSWorkloadName
+		}, "pod minato-dns-"},
 		{"CoreDNS's chart", Revert, preflight.DNS, func(w *world) { w.broken = "coredns" }, "pod coredns-"},
 		{"with a pool", Revert, preflight.Proxy, func(w *world) { w.broken = kubeProxy }, "n2 without minato-agent"},
-		{"moved to the agents by hand", Switch, preflight.DNS, func(w *world) { w.broken = preflight.DNSName }, "is worse"},
+		{"moved to the agents by hand", Switch, preflight.DNS, func(w *world) {
+			w.broken = preflight.DNSWorkloadName
+		}, "is worse"},
 	} {
 		bubble(t, fmt.Sprint(c.layout, " ", c.direction, " ", c.component), func(t *testing.T) {
 			w := newWorld(t, layouts[c.layout]...)
@@ -159,7 +163,7 @@ func TestAFailedMoveIsUndone(t *testing.T) {
 func TestALateFailureIsUndone(t *testing.T) {
 	for name, layout := range layouts {
 		for component, program := range map[preflight.Component]string{preflight.Proxy: agent,
-			preflight.DNS: preflight.DNSName} {
+			preflight.DNS: preflight.DNSWorkloadName} {
 			if component == preflight.Proxy && name != "plain" {
 				continue
 			}
@@ -303,7 +307,7 @@ func TestRevertAfterMinatoWasUninstalled(t *testing.T) {
 		w.set(func() {
 			w.outage = true
 			_ = w.api.AppsV1().DaemonSets(preflight.SystemNamespace).Delete(background, agent, metav1.DeleteOptions{})
-			_ = w.api.AppsV1().Deployments(preflight.SystemNamespace).Delete(background, preflight.DNSName,
+			_ = w.api.AppsV1().Deployments(preflight.SystemNamespace).Delete(background, preflight.DNSWorkloadName,
 				metav1.DeleteOptions{})
 			w.delete(w.pods())
 		})

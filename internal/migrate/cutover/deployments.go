@@ -38,9 +38,9 @@ func (d deploymentControl) isNodeUnready(name string) bool {
 // same selector.
 func (d deploymentControl) deploymentPods(ctx context.Context, deployment *appsv1.Deployment) ([]corev1.Pod, error) {
 	pods, err := d.livePods(ctx, deployment.Namespace, deployment.Spec.Selector)
-	wantMinato := deployment.Name == preflight.DNSName
+	wantMinato := deployment.Name == preflight.DNSWorkloadName
 	pods = slices.DeleteFunc(pods, func(pod corev1.Pod) bool {
-		isMinato := pod.Labels[preflight.NameLabel] == preflight.DNSName
+		isMinato := pod.Labels[preflight.NameLabel] == preflight.DNSWorkloadName
 		return isMinato != wantMinato
 	})
 	return pods, err

@@ -53,10 +53,10 @@ func (m *migrator) planDNS() (plan, error) {
 	for _, svc := range m.cluster.DNSServices() {
 		if preflight.SelectsAgents(svc) {
 			p.agentDNSRoutes = append(p.agentDNSRoutes, dnsRoute{
-				Service:      svc.Name,
-				Selector:     svc.Spec.Selector,
-				Ports:        svc.Spec.Ports,
-				Distribution: svc.Spec.TrafficDistribution,
+				Service:             svc.Name,
+				Selector:            svc.Spec.Selector,
+				Ports:               svc.Spec.Ports,
+				TrafficDistribution: svc.Spec.TrafficDistribution,
 			})
 		}
 	}
@@ -70,7 +70,7 @@ func (m *migrator) planDNS() (plan, error) {
 		stop:       d.stopCoreDNS,
 	}
 	minato := provider{
-		name:       preflight.DNSName,
+		name:       preflight.DNSWorkloadName,
 		wasServing: selectsMinato && m.cluster.MinatoServesDNS(),
 		start:      d.startMinato,
 		stop:       d.stopMinato,
@@ -122,7 +122,7 @@ func (d dnsMigration) runMinatoCanary(ctx context.Context, entry *journalEntry) 
 
 // startMinato rolls out the DNS label to all of minato's DNS pods, and makes the DNS Services select them.
 func (d dnsMigration) startMinato(ctx context.Context) error {
-	d.logf("dns: sending queries to all pods of %s", preflight.DNSName)
+	d.logf("dns: sending queries to all pods of %s", preflight.DNSWorkloadName)
 	err := d.rollOut(ctx, d.minatoDNS, func(deployment *appsv1.Deployment) error {
 		metav1.SetMetaDataLabel(&deployment.Spec.Template.ObjectMeta, model.DNSLabel, model.DNSLabelValue)
 		return restoreReplicas(deployment)
@@ -142,7 +142,7 @@ func (d dnsMigration) stopMinato(ctx context.Context) error {
 		return d.restoreChartObjects(ctx)
 	}
 
-	pods, err := retryValue(ctx, d.env, "list the pods of "+preflight.DNSName, func() ([]corev1.Pod, error) {
+	pods, err := retryValue(ctx, d.env, "list the pods of "+preflight.DNSWorkloadName, func() ([]corev1.Pod, error) {
 		return d.deploymentPods(ctx, d.minatoDNS)
 	})
 	if err != nil {
@@ -150,7 +150,7 @@ func (d dnsMigration) stopMinato(ctx context.Context) error {
 	}
 
 	if slices.ContainsFunc(pods, func(p corev1.Pod) bool { return hasDNSLabel(p.Labels) }) {
-		d.logf("dns: replacing the pods of %s with pods that get no queries", preflight.DNSName)
+		d.logf("dns: replacing the pods of %s with pods that get no queries", preflight.DNSWorkloadName)
 		if err := d.scaleToZero(ctx, d.minatoDNS); err != nil {
 			return err
 		}
@@ -220,7 +220,8 @@ func (d dnsMigration) stopCoreDNS(ctx context.Context) error {
 	// Services that point at the agents do not depend on CoreDNS.
 	services = slices.DeleteFunc(services, preflight.SelectsAgents)
 	for _, s := range services {
-		if err := d.awaitEndpoint(ctx, s.Name, map[string]string{preflight.NameLabel: preflight.DNSName}); err != nil {
+		if err := d.awaitEndpoint(ctx, s.Name,
+			map[string]string{preflight.NameLabel: preflight.DNSWorkloadName}); err != nil {
 			return err
 		}
 	}

@@ -28,7 +28,7 @@ func (w *world) uninstall() {
 	w.set(func() {
 		w.outage = true
 		_ = w.api.AppsV1().DaemonSets(preflight.SystemNamespace).Delete(background, agent, metav1.DeleteOptions{})
-		_ = w.api.AppsV1().Deployments(preflight.SystemNamespace).Delete(background, preflight.DNSName,
+		_ = w.api.AppsV1().Deployments(preflight.SystemNamespace).Delete(background, preflight.DNSWorkloadName,
 			metav1.DeleteOptions{})
 	})
 	w.loseImage()

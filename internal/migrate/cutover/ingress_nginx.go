@@ -67,11 +67,11 @@ func (p nginxProvider) restoreWebhooks(ctx context.Context) error {
 // deselectPods adds a label that no pod has to the selectors of the Services, so that they select no ingress-nginx
 // pod.
 func (p nginxProvider) deselectPods(ctx context.Context) error {
-	return p.patchServices(ctx, func(s *corev1.Service) { s.Spec.Selector[preflight.FenceLabel] = "true" })
+	return p.patchServices(ctx, func(s *corev1.Service) { s.Spec.Selector[preflight.DeselectLabel] = "true" })
 }
 
 func (p nginxProvider) reselectPods(ctx context.Context) error {
-	return p.patchServices(ctx, func(s *corev1.Service) { delete(s.Spec.Selector, preflight.FenceLabel) })
+	return p.patchServices(ctx, func(s *corev1.Service) { delete(s.Spec.Selector, preflight.DeselectLabel) })
 }
 
 func (p nginxProvider) deleteLeavingSlices(ctx context.Context) error {

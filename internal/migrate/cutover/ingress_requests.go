@@ -134,7 +134,7 @@ func (c httpComparison) sendRequests(
 // If the requests fail, the migration stops. It continues unverified in two cases: in a revert, where minato may be
 // broken, and if ingress-nginx was already stopped.
 func (c httpComparison) recordBaseline(ctx context.Context, entry *journalEntry) error {
-	if c.ProbeHTTP == nil || entry.Answers != nil {
+	if c.ProbeHTTP == nil || entry.StatusCodesBefore != nil {
 		return nil
 	}
 
@@ -146,9 +146,9 @@ func (c httpComparison) recordBaseline(ctx context.Context, entry *journalEntry)
 
 	switch {
 	case err == nil:
-		entry.Answers = statuses
+		entry.StatusCodesBefore = statuses
 		c.logf("before the change: sent %s", plural.Count(len(statuses), "request"))
-	case ctx.Err() == nil && (c.Direction == Revert || !entry.FromServed):
+	case ctx.Err() == nil && (c.Direction == Revert || !entry.SourceWasServing):
 		c.logf("warning: the %s is not verified: %v", c.Direction, err)
 	default:
 		return fmt.Errorf("ask ingress-nginx before the change: %w", err)
@@ -159,11 +159,11 @@ func (c httpComparison) recordBaseline(ctx context.Context, entry *journalEntry)
 // verifyResponses repeats the recorded requests against the new controller, and fails if any response is worse than
 // before the migration.
 func (c httpComparison) verifyResponses(ctx context.Context, entry *journalEntry, subject string) error {
-	if c.ProbeHTTP == nil || entry.Answers == nil {
+	if c.ProbeHTTP == nil || entry.StatusCodesBefore == nil {
 		return nil
 	}
 
-	urls := slices.Sorted(maps.Keys(entry.Answers))
+	urls := slices.Sorted(maps.Keys(entry.StatusCodesBefore))
 	statuses, err := c.sendRequests(ctx, c.to, urls)
 	if err != nil {
 		return fmt.Errorf("verify %s: %w", subject, err)
@@ -171,7 +171,7 @@ func (c httpComparison) verifyResponses(ctx context.Context, entry *journalEntry
 
 	var regressions []string
 	for _, url := range urls {
-		before, after := entry.Answers[url], statuses[url]
+		before, after := entry.StatusCodesBefore[url], statuses[url]
 		line := fmt.Sprintf("%s: %s before, now %s", url, describeStatus(before), describeStatus(after))
 		if isWorseStatus(c.Direction, before, after) {
 			regressions = append(regressions, "  "+line)

@@ -28,7 +28,7 @@ func interrupt(t *testing.T, pairs [][2]Direction, minWrites int, start func(*te
 	})
 	for _, runs := range pairs {
 		write := 0
-		for killed := true; killed && !t.Failed(); write += testenv.Stride() {
+		for killed := true; killed && !t.Failed(); write += testenv.InterruptionStride() {
 			bubble(t, fmt.Sprint(runs, write), func(t *testing.T) {
 				w, state := start(t)
 				if runs[0] == Revert {

@@ -22,15 +22,16 @@ type journalEntry struct {
 	Components []preflight.Component `json:"components"`
 	Classes    []string              `json:"classes,omitempty"`
 
-	Answers       map[string]int `json:"answers,omitempty"` // the old ingress controller's status codes, by URL
-	Nodes         []string       `json:"nodes"`             // nodes that run the probes; the first is the canary
-	Before        *verify.Report `json:"before,omitempty"`  // probe results; nil if the migration is not verified
-	FromServed    bool           `json:"fromServed"`        // whether the old provider was serving
-	ToServed      bool           `json:"toServed"`          // whether the new provider was already serving
-	AddonDisabled bool           `json:"addonDisabled"`     // whether the kubeadm add-on was disabled
-	Agents        []dnsRoute     `json:"agents,omitempty"`  // DNS Services that sent their queries to the agents
-	// Down lists, by node, the BGP peers that had no session before the migration. It is nil if that is unknown.
-	Down map[string][]string `json:"down,omitzero"`
+	StatusCodesBefore map[string]int `json:"answers,omitempty"` // the old ingress controller's status codes, by URL
+	ProbeNodes        []string       `json:"nodes"`             // nodes that run the probes; the first is the canary
+	ProbesBefore      *verify.Report `json:"before,omitempty"`  // probe results; nil if the migration is not verified
+	SourceWasServing  bool           `json:"fromServed"`        // whether the old provider was serving
+	TargetWasServing  bool           `json:"toServed"`          // whether the new provider was already serving
+	AddonDisabled     bool           `json:"addonDisabled"`     // whether the kubeadm add-on was disabled
+	AgentDNSRoutes    []dnsRoute     `json:"agents,omitempty"`  // DNS Services that sent their queries to the agents
+	// DownPeersByNode lists, by node, the BGP peers that had no session before the migration. It is nil if that is
+	// unknown.
+	DownPeersByNode map[string][]string `json:"down,omitzero"`
 }
 
 // journal records unfinished migrations in a ConfigMap. It also blocks `helm uninstall` while minato serves a
@@ -51,12 +52,12 @@ func (j journal) beginEntry(ctx context.Context, unit migrationUnit, p plan) (*j
 		j.logf("%s: resuming an interrupted migration", unit)
 	} else {
 		entry = &journalEntry{
-			Direction:     j.Direction,
-			FromServed:    p.from.wasServing,
-			ToServed:      p.to.wasServing,
-			Agents:        p.agentDNSRoutes,
-			AddonDisabled: addonSettings(j).isDisabled(unit.component),
-			Down:          entry.Down, // an interrupted run in the other direction may have closed more sessions
+			Direction:        j.Direction,
+			SourceWasServing: p.from.wasServing,
+			TargetWasServing: p.to.wasServing,
+			AgentDNSRoutes:   p.agentDNSRoutes,
+			AddonDisabled:    addonSettings(j).isDisabled(unit.component),
+			DownPeersByNode:  entry.DownPeersByNode, // an interrupted run in the other direction may have closed more sessions
 		}
 	}
 
@@ -78,7 +79,7 @@ func (j journal) beginEntry(ctx context.Context, unit migrationUnit, p plan) (*j
 // isReversible reports whether a switch has an old provider to go back to. If there is none, `helm uninstall` is
 // blocked only after the switch has succeeded: after a failed switch, no revert could lift the block.
 func isReversible(p plan, entry *journalEntry) bool {
-	return entry.FromServed || p.runNodeByNode != nil
+	return entry.SourceWasServing || p.runNodeByNode != nil
 }
 
 // finishEntry removes the entry of a successful migration, and adds or removes the uninstall guard as needed.

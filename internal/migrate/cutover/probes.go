@@ -101,17 +101,17 @@ func (p *trafficVerifier) close(ctx context.Context) {
 // recordBaseline chooses the probe nodes, and stores them in entry together with their probe results. It keeps the
 // results of an interrupted run if the nodes are unchanged.
 func (p *trafficVerifier) recordBaseline(ctx context.Context, entry *journalEntry) error {
-	nodes, err := p.chooseNodes(entry.Nodes)
+	nodes, err := p.chooseNodes(entry.ProbeNodes)
 	if err != nil {
 		return err
 	}
-	if entry.Before != nil && slices.Equal(nodes, entry.Nodes) {
+	if entry.ProbesBefore != nil && slices.Equal(nodes, entry.ProbeNodes) {
 		return nil
 	}
 
-	entry.Nodes = nodes
-	isRepair := !entry.FromServed
-	entry.Before, err = p.probeBaseline(ctx, nodes, isRepair)
+	entry.ProbeNodes = nodes
+	isRepair := !entry.SourceWasServing
+	entry.ProbesBefore, err = p.probeBaseline(ctx, nodes, isRepair)
 	return err
 }
 
@@ -165,7 +165,7 @@ func (p *trafficVerifier) probeBaseline(ctx context.Context, nodes []string, isR
 func (p *trafficVerifier) verifyAll(ctx context.Context, entry *journalEntry, subject string) error {
 	return p.compareWithBaseline(ctx, entry, subject, func(prober Prober) ([]verify.Difference, error) {
 		after, err := prober.Probe(ctx)
-		return verify.Compare(*entry.Before, after), err
+		return verify.Compare(*entry.ProbesBefore, after), err
 	})
 }
 
@@ -179,7 +179,7 @@ func (p *trafficVerifier) verifyDNS(ctx context.Context, entry *journalEntry, po
 		}
 
 		after, err := prober.ProbeDNS(ctx, addr)
-		differences := slices.DeleteFunc(verify.Compare(*entry.Before, after), func(d verify.Difference) bool {
+		differences := slices.DeleteFunc(verify.Compare(*entry.ProbesBefore, after), func(d verify.Difference) bool {
 			return d.After.Verdict == verify.Skipped // not a DNS probe
 		})
 		return differences, err
@@ -190,15 +190,15 @@ func (p *trafficVerifier) verifyDNS(ctx context.Context, entry *journalEntry, po
 // logs the other differences. It does nothing if the migration is not verified.
 func (p *trafficVerifier) compareWithBaseline(ctx context.Context, entry *journalEntry, subject string,
 	run func(Prober) ([]verify.Difference, error)) error {
-	if p.StartProbes == nil || entry.Before == nil {
+	if p.StartProbes == nil || entry.ProbesBefore == nil {
 		return nil
 	}
 
-	prober, err := p.startProber(ctx, entry.Nodes)
+	prober, err := p.startProber(ctx, entry.ProbeNodes)
 	if err != nil && p.Direction == Revert && ctx.Err() == nil {
 		// An interrupted run recorded the baseline, but now the probe pods do not start. A revert must go on anyway.
 		p.logf("warning: the revert is not verified: %v", err)
-		entry.Before = nil
+		entry.ProbesBefore = nil
 		return nil
 	}
 	if err != nil {

@@ -77,10 +77,10 @@ func (m *migrator) planProxy() (plan, error) {
 			return err
 		}
 
-		if err := leaving.stopOnNodes(ctx, entry.Nodes[:1]); err != nil {
+		if err := leaving.stopOnNodes(ctx, entry.ProbeNodes[:1]); err != nil {
 			return err
 		}
-		return m.verifier.verifyAll(ctx, entry, entry.Nodes[0]+" without "+leaving.name)
+		return m.verifier.verifyAll(ctx, entry, entry.ProbeNodes[0]+" without "+leaving.name)
 	}
 	return p, nil
 }
@@ -96,7 +96,7 @@ func (m *migrator) reorderForDeadAgents(order []preflight.Component) ([]prefligh
 	}
 
 	// The order matters only if the revert replaces minato's DNS pods while the agents are the proxy.
-	replacesDNSPods := !cluster.IsWorkloadDown(preflight.DNSName) && slices.Contains(order, preflight.DNS)
+	replacesDNSPods := !cluster.IsWorkloadDown(preflight.DNSWorkloadName) && slices.Contains(order, preflight.DNS)
 	if !replacesDNSPods || !slices.ContainsFunc(cluster.Agents(), cluster.AgentsServeProxy) {
 		return order, nil
 	}

@@ -34,16 +34,16 @@ func sleepForPropagation(ctx context.Context) error {
 
 // dnsRoute holds the fields of a DNS Service that determine where its queries go.
 type dnsRoute struct {
-	Service      string               `json:"service"`
-	Selector     map[string]string    `json:"selector"`
-	Ports        []corev1.ServicePort `json:"ports"`
-	Distribution *string              `json:"trafficDistribution,omitempty"`
+	Service             string               `json:"service"`
+	Selector            map[string]string    `json:"selector"`
+	Ports               []corev1.ServicePort `json:"ports"`
+	TrafficDistribution *string              `json:"trafficDistribution,omitempty"`
 }
 
 func (r dnsRoute) applyTo(svc *corev1.Service) {
 	svc.Spec.Selector = maps.Clone(r.Selector)
 	svc.Spec.Ports = r.Ports
-	svc.Spec.TrafficDistribution = r.Distribution
+	svc.Spec.TrafficDistribution = r.TrafficDistribution
 }
 
 // selectDNSPods gives a DNS Service its normal selector, k8s-app=kube-dns. It changes only a Service that selects the
@@ -57,14 +57,14 @@ func selectDNSPods(svc *corev1.Service) {
 		for i, port := range svc.Spec.Ports {
 			svc.Spec.Ports[i].TargetPort = intstr.FromInt32(port.Port)
 		}
-	case svc.Spec.Selector[preflight.NameLabel] == preflight.DNSName:
+	case svc.Spec.Selector[preflight.NameLabel] == preflight.DNSWorkloadName:
 		delete(svc.Spec.Selector, preflight.NameLabel)
 	}
 }
 
 // selectOnlyMinato narrows a Service's selector to minato's DNS pods, which excludes CoreDNS.
 func selectOnlyMinato(svc *corev1.Service) {
-	svc.Spec.Selector[preflight.NameLabel] = preflight.DNSName
+	svc.Spec.Selector[preflight.NameLabel] = preflight.DNSWorkloadName
 }
 
 // setRoutes sets the selector and ports of every DNS Service. A Service that is listed in agentRoutes gets the values

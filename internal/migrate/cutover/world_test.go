@@ -145,7 +145,7 @@ func (w *world) client(before func() error) kubernetes.Interface {
 
 // checkQuietExit checks that minato's DNS pods leave the Service before their successors start.
 func (w *world) checkQuietExit(d *appsv1.Deployment) {
-	if d.Name == preflight.DNSName && !hasDNSLabel(d.Spec.Template.Labels) && preflight.Replicas(d) > 0 &&
+	if d.Name == preflight.DNSWorkloadName && !hasDNSLabel(d.Spec.Template.Labels) && preflight.Replicas(d) > 0 &&
 		slices.ContainsFunc(w.pods(), func(p corev1.Pod) bool { return owner(p) == d.Name && hasDNSLabel(p.Labels) }) {
 		w.t.Error("pods of minato-dns start while others leave the Service")
 	}
@@ -154,7 +154,7 @@ func (w *world) checkQuietExit(d *appsv1.Deployment) {
 func (w *world) config(d Direction) Config {
 	return Config{
 		Client: w.client(func() error { return nil }), Direction: d, Timeout: time.Minute, Progress: &w.log,
-		Components: w.components, ProbeHTTP: w.ask, Agents: w.agents,
+		Components: w.components, ProbeHTTP: w.ask, AgentClient: w.agents,
 		StartProbes: func(context.Context, string, []string) (Prober, error) { return w, nil },
 	}
 }
@@ -291,7 +291,7 @@ func (w *world) create(of metav1.Object, t *corev1.PodTemplateSpec, node string)
 		Annotations: map[string]string{"owner": of.GetName(), "template": hash(t)}, CreationTimestamp: metav1.Now(),
 	}}
 	p.Spec.NodeName, p.Status.PodIP = node, "10.0.0.1"
-	if of.GetName() == preflight.DNSName {
+	if of.GetName() == preflight.DNSWorkloadName {
 		p.Status.PodIP = "10.0.0.2"
 	}
 	must(w.api.CoreV1().Pods(of.GetNamespace()).Create(background, p, metav1.CreateOptions{}))
@@ -456,7 +456,7 @@ func (w *world) Probe(context.Context) (r verify.Report, _ error) {
 func (w *world) ProbeDNS(_ context.Context, addr netip.Addr) (verify.Report, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	program := map[string]string{"10.0.0.1": "coredns", "10.0.0.2": preflight.DNSName}[addr.String()]
+	program := map[string]string{"10.0.0.1": "coredns", "10.0.0.2": preflight.DNSWorkloadName}[addr.String()]
 	return verify.Report{Results: []verify.Result{result("DNS", program != w.broken)}}, nil
 }
 

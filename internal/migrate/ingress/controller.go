@@ -60,7 +60,7 @@ func (rp *replacement) compareWithController(name string) ControllerCheck {
 	for _, problem := range settings.Findings {
 		switch {
 		case problem.Code == model.AddressShared: // no difference: these classes share an address today too
-		case problem.Shared:
+		case problem.AlsoInReplaced:
 			c.addHintf("%s", problem)
 		default:
 			c.addDifferencef("%s", problem)

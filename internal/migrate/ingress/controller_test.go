@@ -151,7 +151,7 @@ func TestTheReportSaysWhatTheAccountMayNotRead(t *testing.T) {
 			return true, nil, apierrors.NewForbidden(corev1.Resource(resource), "", errors.New("no right"))
 		})
 		m, err := Check(t.Context(), client, model.IngressPolicy{})
-		if err != nil || m.IsLossless() != want.lossless || strings.Join(m.NotRead, "\n") != want.notRead {
+		if err != nil || m.IsLossless() != want.lossless || strings.Join(m.UnreadObjects, "\n") != want.notRead {
 			t.Errorf("without %s: %v, %+v", resource, err, m)
 		}
 		for _, a := range client.Actions() {

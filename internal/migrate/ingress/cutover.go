@@ -16,16 +16,16 @@ import (
 
 // Cutover describes moving one address from ingress-nginx to minato pods that are already installed.
 type Cutover struct {
-	From   model.ObjectName // the workload of ingress-nginx
-	Class  string           // the --ingress-class of minato's pods
-	Policy model.IngressPolicy
+	NginxWorkload model.ObjectName // the workload of ingress-nginx
+	Class         string           // the --ingress-class of minato's pods
+	Policy        model.IngressPolicy
 }
 
 // CutoverImpact lists the Ingresses that a Cutover would harm, as NAMESPACE/NAME.
 type CutoverImpact struct {
-	FailClosed []string // would return 503, because minato does not support their access control
-	Lost       []string // served today, but not by minato
-	Gained     []string // not served today, but minato would expose them
+	FailClosed     []string // would return 503, because minato does not support their access control
+	NoLongerServed []string // served today, but not by minato
+	NewlyServed    []string // not served today, but minato would expose them
 	// UnreadObjects names the objects that could not be read and are assumed to be fine.
 	UnreadObjects []string
 }
@@ -38,9 +38,11 @@ func CheckCutover(ctx context.Context, client kube.API, move Cutover) (impact Cu
 		return impact, err
 	}
 
-	index := slices.IndexFunc(cluster.Controllers, func(c *installation.Controller) bool { return c.Name == move.From })
+	index := slices.IndexFunc(cluster.Controllers, func(c *installation.Controller) bool {
+		return c.Name == move.NginxWorkload
+	})
 	if index < 0 {
-		return impact, fmt.Errorf("%s no longer runs ingress-nginx", move.From)
+		return impact, fmt.Errorf("%s no longer runs ingress-nginx", move.NginxWorkload)
 	}
 
 	preview, err := cluster.Preview(ctx, move.Class, move.Policy)
@@ -60,9 +62,9 @@ func CheckCutover(ctx context.Context, client kube.API, move Cutover) (impact Cu
 			impact.FailClosed = append(impact.FailClosed, i.Name.String())
 		// With --disable-catch-all, ingress-nginx itself ignores an Ingress that has a default backend.
 		case servedToday && !rp.serves(i) && (i.DefaultBackend == nil || !rp.Flags.HasBool("disable-catch-all", true)):
-			impact.Lost = append(impact.Lost, i.Name.String())
+			impact.NoLongerServed = append(impact.NoLongerServed, i.Name.String())
 		case !servedToday && rp.takesOver(i) && rp.serves(i):
-			impact.Gained = append(impact.Gained, i.Name.String())
+			impact.NewlyServed = append(impact.NewlyServed, i.Name.String())
 		}
 	}
 

@@ -32,7 +32,7 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 		if i == 0 || merged.isEmpty() {
 			merged = m
 		} else if !m.isEmpty() && !reflect.DeepEqual(m.Values, merged.Values) {
-			merged.OtherValues = append(merged.OtherValues, set.Root)
+			merged.RootsWithOtherValues = append(merged.RootsWithOtherValues, set.Root)
 			merged.Controllers = append(merged.Controllers, m.Controllers...)
 			merged.Notes = append(merged.Notes,
 				set.Root+": it needs different values from those below; check it separately to get them")
@@ -43,12 +43,12 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 				continue
 			}
 			if len(sets) > 1 {
-				c.Root = set.Root
+				c.ManifestRoot = set.Root
 			}
 			ingresses = append(ingresses, c)
 		}
 
-		for _, text := range m.NotRead {
+		for _, text := range m.UnreadObjects {
 			if !slices.Contains(notRead, text) {
 				notRead = append(notRead, text)
 			}
@@ -56,7 +56,7 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 	}
 
 	merged.Ingresses = ingresses
-	merged.NotRead = notRead
+	merged.UnreadObjects = notRead
 	merged.Errors = manifest.Errors(sets)
 	if merged.isEmpty() && len(merged.Errors) == 0 && slices.ContainsFunc(sets, (*manifest.Set).IsIncomplete) {
 		merged.Errors = []string{"nothing was checked: the files have no Ingress of ingress-nginx, " +
@@ -72,7 +72,7 @@ func (m Migration) isEmpty() bool {
 // hasSameResult reports whether checks contains c, ignoring the field Root. c.Root must be empty.
 func hasSameResult(checks []IngressCheck, c IngressCheck) bool {
 	return slices.ContainsFunc(checks, func(other IngressCheck) bool {
-		other.Root = ""
+		other.ManifestRoot = ""
 		return reflect.DeepEqual(other, c)
 	})
 }
@@ -84,7 +84,7 @@ func checkManifestSet(ctx context.Context, set *manifest.Set, policy model.Ingre
 	}
 
 	m, err := migrator{Cluster: cluster, userPolicy: policy, manifests: set}.check(ctx)
-	m.Notes = append(m.Notes, set.Placeholders.Legend()...)
-	m.NotRead = append(m.NotRead, set.IgnoredInput()...)
+	m.Notes = append(m.Notes, set.Placeholders.DescribeStandIns()...)
+	m.UnreadObjects = append(m.UnreadObjects, set.IgnoredInput()...)
 	return m, err
 }

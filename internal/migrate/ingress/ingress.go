@@ -19,25 +19,25 @@ import (
 
 // Migration says how minato would serve the Ingresses of a cluster if it were installed with Values.
 type Migration struct {
-	Ingresses   []IngressCheck    `json:"ingresses"` // sorted by name
-	Controllers []ControllerCheck `json:"controllers"`
-	Values      Values            `json:"values"`
-	UpFlags     []string          `json:"upFlags"`           // the `minato up` flags that are equivalent to Values
-	UpSteps     []string          `json:"upSteps,omitempty"` // lines of a shell script that must run before `minato up`
-	Notes       []string          `json:"notes"`
-	NotRead     []string          `json:"notRead,omitempty"` // unreadable objects that are assumed to be fine
-	Errors      []string          `json:"errors,omitempty"`  // errors in manifests, whose objects were not checked
-	// OtherValues names the manifest roots, such as other Kustomize overlays, that need different Helm values.
-	OtherValues []string `json:"otherValues,omitempty"`
+	Ingresses     []IngressCheck    `json:"ingresses"` // sorted by name
+	Controllers   []ControllerCheck `json:"controllers"`
+	Values        Values            `json:"values"`
+	MinatoUpFlags []string          `json:"upFlags"`           // the `minato up` flags that are equivalent to Values
+	SetupScript   []string          `json:"upSteps,omitempty"` // lines of a shell script that must run before `minato up`
+	Notes         []string          `json:"notes"`
+	UnreadObjects []string          `json:"notRead,omitempty"` // unreadable objects that are assumed to be fine
+	Errors        []string          `json:"errors,omitempty"`  // errors in manifests, whose objects were not checked
+	// RootsWithOtherValues names the manifest roots, such as other Kustomize overlays, that need different Helm values.
+	RootsWithOtherValues []string `json:"otherValues,omitempty"`
 }
 
 // IngressCheck is the result for one Ingress.
 type IngressCheck struct {
-	Ingress  string   `json:"ingress"` // "namespace/name"
-	Class    string   `json:"class"`
-	Root     string   `json:"root,omitempty"`     // its Kustomize overlay or other root, if there are several
-	Result   string   `json:"result"`             // Works, Differs or Closed
-	Problems []string `json:"problems,omitempty"` // differences, reasons for failing closed, and hints
+	Ingress      string   `json:"ingress"` // "namespace/name"
+	Class        string   `json:"class"`
+	ManifestRoot string   `json:"root,omitempty"`     // its Kustomize overlay or other root, if there are several
+	Result       string   `json:"result"`             // Works, Differs or Closed
+	Problems     []string `json:"problems,omitempty"` // differences, reasons for failing closed, and hints
 }
 
 // The values of IngressCheck.Result. Closed means that the Ingress fails closed: some of its paths always return 503.
@@ -98,7 +98,7 @@ func (m migrator) check(ctx context.Context) (Migration, error) {
 		}
 	}
 
-	migration.UpFlags, migration.Notes, migration.UpSteps = minatoUpFlags(replacements)
+	migration.MinatoUpFlags, migration.Notes, migration.SetupScript = minatoUpFlags(replacements)
 	otherClasses := map[string]bool{}
 	for _, i := range m.Ingresses {
 		c := m.checkIngress(i, replacements)
@@ -115,7 +115,7 @@ func (m migrator) check(ctx context.Context) (Migration, error) {
 			class, m.ClassController(class)))
 	}
 
-	migration.NotRead = m.UnreadObjects()
+	migration.UnreadObjects = m.UnreadObjects()
 	return migration, nil
 }
 
@@ -185,7 +185,7 @@ func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, rp *replacement
 		// The Service may come from a part of the manifests that was not rendered, so list it as unread.
 		case c.Result != Closed && m.isAboutUnrenderedService(f):
 			m.MarkUnread(f.Cause.Kind, f.Cause.ObjectName, installation.ReasonNotInFiles)
-		case f.Shared:
+		case f.AlsoInReplaced:
 			c.addProblem(Works, f.Text)
 		default:
 			c.addProblem(Differs, f.Text)

@@ -33,7 +33,8 @@ func (m Migration) WriteText(w io.Writer) error {
 		for _, c := range m.Ingresses {
 			if c.Result == result {
 				n++
-				fmt.Fprintf(&b, "%-8s %s (class %q)%s\n", result, c.Ingress, c.Class, model.PrefixIfNotEmpty(" in ", c.Root))
+				fmt.Fprintf(&b, "%-8s %s (class %q)%s\n", result, c.Ingress, c.Class,
+					model.PrefixIfNotEmpty(" in ", c.ManifestRoot))
 				writeLines(&b, "         - ", c.Problems)
 			}
 		}
@@ -43,7 +44,7 @@ func (m Migration) WriteText(w io.Writer) error {
 
 	fmt.Fprintf(&b, "\n%s\n", strings.Join(counts, ", "))
 	writeLines(&b, "note: ", m.Notes)
-	writeLines(&b, "not read: ", plural.CollapseSimilar(m.NotRead))
+	writeLines(&b, "not read: ", plural.CollapseSimilar(m.UnreadObjects))
 	for _, c := range m.Controllers {
 		c.writeText(&b)
 	}
@@ -54,9 +55,9 @@ func (m Migration) WriteText(w io.Writer) error {
 			return err
 		}
 		b.WriteString("\nOn a single machine:\n\n")
-		writeLines(&b, "", m.UpSteps)
+		writeLines(&b, "", m.SetupScript)
 		b.WriteString("sudo minato up --replace --detach")
-		for _, flag := range m.UpFlags {
+		for _, flag := range m.MinatoUpFlags {
 			b.WriteString(" \\\n  " + shellQuote(flag))
 		}
 		b.WriteString("\n")

@@ -38,7 +38,7 @@ func ReadOverview(ctx context.Context, client kubernetes.Interface) (report.Over
 func buildOverview(c *Cluster) report.Overview {
 	overview := report.Overview{
 		Installed:       c.isMinatoInstalled(),
-		Hints:           missingChartValues(c),
+		MissingValues:   missingChartValues(c),
 		AdvertisedByCNI: cniAdvertisesAddresses(c),
 		Warnings:        append(missingPoolWarnings(c), c.skippedManualSteps()...),
 	}
@@ -79,7 +79,7 @@ func checkComponents(c *checker) {
 		c.addFinding(Blocks, r.component, TopicPods, r.Text, r.Advice)
 	}
 
-	for _, f := range overview.Hints {
+	for _, f := range overview.MissingValues {
 		c.addFinding(Differs, AllComponents, "values", f.Text, f.Advice)
 	}
 }

@@ -24,10 +24,10 @@ func (m ConfigMaps) dnsConfig() *model.DNSConfig {
 		main = m.Data(SystemNamespace, source.RKE2DNSConfigName)
 	}
 
-	config := &model.DNSConfig{Corefile: main["Corefile"], Custom: map[string]string{}}
-	maps.Copy(config.Custom, main)
-	maps.Copy(config.Custom, m.Data(SystemNamespace, source.DNSConfigCustomName))
-	delete(config.Custom, "Corefile")
+	config := &model.DNSConfig{Corefile: main["Corefile"], CustomFiles: map[string]string{}}
+	maps.Copy(config.CustomFiles, main)
+	maps.Copy(config.CustomFiles, m.Data(SystemNamespace, source.DNSConfigCustomName))
+	delete(config.CustomFiles, "Corefile")
 	return config
 }
 
@@ -35,7 +35,7 @@ func (m ConfigMaps) dnsConfig() *model.DNSConfig {
 // blocks the switch. If minato has already replaced CoreDNS, the directive is only a warning.
 func checkCorefile(c *checker) {
 	config := c.ConfigMaps.dnsConfig()
-	if config.Corefile == "" && len(config.Custom) == 0 {
+	if config.Corefile == "" && len(config.CustomFiles) == 0 {
 		return
 	}
 
@@ -54,7 +54,7 @@ func checkCorefile(c *checker) {
 
 	parsedWithPods, _ := c.parseCorefile(podsWatched)
 	for _, warning := range parsed.Warnings {
-		finding := Item{
+		finding := Finding{
 			Level:     Differs,
 			Component: DNS,
 			Topic:     "corefile",
@@ -87,8 +87,8 @@ const (
 // parseCorefile parses the Corefile as minato's DNS pods would. withPods says whether they watch the cluster's pods.
 func (c *Cluster) parseCorefile(withPods bool) (*corefile.Config, error) {
 	config := c.ConfigMaps.dnsConfig()
-	return corefile.Parse(config.Corefile, config.Custom, corefile.Environment{
-		Domain:          kube.CorefileDomain(config.Corefile, config.Custom),
+	return corefile.Parse(config.Corefile, config.CustomFiles, corefile.Environment{
+		Domain:          kube.CorefileDomain(config.Corefile, config.CustomFiles),
 		PodsUnavailable: !withPods,
 		InPod:           true,
 		Resolvers:       forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"},

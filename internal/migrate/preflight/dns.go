@@ -15,7 +15,7 @@ import (
 
 // dnsPodLabels returns the labels that minato's DNS pods have after the switch.
 func (w *Workloads) dnsPodLabels() labels.Set {
-	podLabels := labels.Set{NameLabel: DNSName, model.DNSLabel: model.DNSLabelValue}
+	podLabels := labels.Set{NameLabel: DNSWorkloadName, model.DNSLabel: model.DNSLabelValue}
 	if d := w.MinatoDNS(); d != nil {
 		return labels.Merge(d.Spec.Template.Labels, podLabels)
 	}
@@ -88,7 +88,7 @@ func checkDNS(c *checker) {
 	checkDNSServices(c)
 
 	for _, b := range c.DisruptionBudgets {
-		if b.Name != DNSName && selectorMatches(b.Spec.Selector, c.dnsPodLabels()) {
+		if b.Name != DNSWorkloadName && selectorMatches(b.Spec.Selector, c.dnsPodLabels()) {
 			c.addFinding(Differs, DNS, "budget",
 				"PodDisruptionBudget "+namespacedName(&b)+" also selects minato's DNS pods, and a pod "+
 					"with two budgets cannot be evicted", "delete it after the switch, or `kubectl drain` fails")
@@ -225,7 +225,7 @@ func (c *Cluster) MinatoServesDNS() bool {
 	if slices.ContainsFunc(c.CoreDNS(), receivesQueries) {
 		return false
 	}
-	return slices.ContainsFunc(c.MinatoPods.forWorkload(DNSName), func(p *corev1.Pod) bool {
+	return slices.ContainsFunc(c.MinatoPods.forWorkload(DNSWorkloadName), func(p *corev1.Pod) bool {
 		return p.Labels[model.DNSLabel] == model.DNSLabelValue
 	})
 }

@@ -19,7 +19,7 @@ func (c *Cluster) ReadLoadBalancers(ctx context.Context, client kubernetes.Inter
 	namespace := c.PoolNamespace()
 	reader := poolReader{reader: kube.ClientReader(client), namespace: namespace}
 	snapshot, unread, err := source.Load(ctx, reader, source.LoadOptions{
-		Components:  source.Components{Nodes: true, LoadBalancing: true},
+		Components:  source.Components{ReadNodes: true, ReadLoadBalancing: true},
 		SkipSecrets: true,
 		LoadBalancing: source.LoadBalancerDefaults{
 			PoolNamespace: namespace,

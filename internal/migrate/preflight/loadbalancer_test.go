@@ -67,7 +67,7 @@ func TestTheCheckSaysWhenInstallingAllocatesAddresses(t *testing.T) {
 		object("v1", "ConfigMap", usual, "config", "data: {config: 'address-pools: []'}"): true,
 	} {
 		if got := slices.ContainsFunc(check(t, kubeadmCluster(t)+more).Findings,
-			func(f preflight.Item) bool { return f.Topic == "allocation" }); got != want {
+			func(f preflight.Finding) bool { return f.Topic == "allocation" }); got != want {
 			t.Errorf("got %t with %s", got, more)
 		}
 	}

@@ -122,7 +122,9 @@ func checkPeers(c *checker, speakers []*appsv1.DaemonSet, hasSpeaker map[string]
 	var defaultPrefPeers, gracefulPeers, newBGPNodes []string
 	for _, p := range config.Peers {
 		lacksLocalPref := func(ad model.BGPAdvertisement) bool { return ad.AppliesToPeer(p.Name) && ad.LocalPref == 0 }
-		poolLacksLocalPref := func(pool model.Pool) bool { return slices.ContainsFunc(pool.BGP, lacksLocalPref) }
+		poolLacksLocalPref := func(pool model.Pool) bool {
+			return slices.ContainsFunc(pool.BGPAdvertisements, lacksLocalPref)
+		}
 		if p.Session.IsIBGP() && slices.ContainsFunc(config.Pools, poolLacksLocalPref) {
 			defaultPrefPeers = append(defaultPrefPeers, p.Name)
 		}

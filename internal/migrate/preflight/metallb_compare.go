@@ -47,9 +47,9 @@ func snapshotForSpeaker(s *model.Snapshot, d *appsv1.DaemonSet) *model.Snapshot 
 	return s.Edit(func(e *model.Editor) {
 		e.SetLoadBalancing(&config)
 		for n := range s.Nodes() {
-			if n.NoLoadBalancers && ignoresExcludeLBLabel(d) {
+			if n.ExcludedFromLoadBalancers && ignoresExcludeLBLabel(d) {
 				included := *n
-				included.NoLoadBalancers = false
+				included.ExcludedFromLoadBalancers = false
 				e.SetNode(&included)
 			}
 		}
@@ -80,10 +80,10 @@ func advertisedRoutes(a *announce.Announcement, nodes []string, mode prefixLengt
 	routes := map[peerRoute]bool{}
 	for _, node := range nodes {
 		for _, r := range a.Routes(node) {
-			length := r.Advertisement.Length4
+			length := r.Advertisement.AggregationLengthV4
 			if mode == metalLBPrefixLength {
 				if a.Addr.Is6() {
-					length = r.Advertisement.Length6
+					length = r.Advertisement.AggregationLengthV6
 				}
 				r.Prefix = netip.PrefixFrom(a.Addr, length).Masked()
 			}

@@ -71,7 +71,7 @@ func checkMinato(c *checker) {
 		if !c.MinatoServesDNS() {
 			state += ", gets no queries"
 		}
-		c.addImplementation(DNS, DNSName, "Deployment "+namespacedName(d), state)
+		c.addImplementation(DNS, DNSWorkloadName, "Deployment "+namespacedName(d), state)
 	}
 
 	for _, component := range []Component{Proxy, DNS, LoadBalancer, Ingress} {

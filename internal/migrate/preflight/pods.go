@@ -30,7 +30,7 @@ func (ps Pods) forWorkload(workload string) []*corev1.Pod {
 
 // isPodStuck reports whether a pod cannot start. Finished pods left over from an eviction or a node shutdown do not
 // count, because they have been replaced.
-func isPodStuck(p *corev1.Pod) bool { return !kube.IsPodFinished(p) && kube.DiagnosePod(p).Stuck }
+func isPodStuck(p *corev1.Pod) bool { return !kube.IsPodFinished(p) && kube.DiagnosePod(p).IsStuck }
 
 func isPodRunning(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodRunning && !isPodStuck(p) }
 
@@ -38,7 +38,7 @@ func isPodRunning(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodRunni
 func checkPods(c *checker, component Component) {
 	workloads := map[Component]string{
 		Proxy:        AgentName,
-		DNS:          DNSName,
+		DNS:          DNSWorkloadName,
 		LoadBalancer: controllerName,
 		Ingress:      ingressWorkloadName,
 	}
@@ -57,7 +57,7 @@ func (c *Cluster) IsWorkloadDown(workload string) bool {
 	if workload == AgentName && len(c.Agents()) == 0 {
 		return true
 	}
-	if workload == DNSName && c.MinatoDNS() == nil {
+	if workload == DNSWorkloadName && c.MinatoDNS() == nil {
 		return true
 	}
 
@@ -123,7 +123,10 @@ func findRejectedWorkloads(c *Cluster) (rejected []rejectedWorkload) {
 
 	for _, d := range minatoDeployments(c) {
 		// minato-controller is not in this map, and is reported below under LoadBalancer.
-		component := map[string]Component{DNSName: DNS, ingressWorkloadName: Ingress}[d.Spec.Template.Labels[NameLabel]]
+		component := map[string]Component{
+			DNSWorkloadName:     DNS,
+			ingressWorkloadName: Ingress,
+		}[d.Spec.Template.Labels[NameLabel]]
 		for _, condition := range d.Status.Conditions {
 			if condition.Type == appsv1.DeploymentReplicaFailure && condition.Status == corev1.ConditionTrue {
 				rejected = append(rejected, rejectedWorkload{cmp.Or(component, LoadBalancer), report.Fault{

@@ -54,7 +54,7 @@ func checkPolicies(c *checker) {
 	if c.isIsolated(preSwitchLabels, networkingv1.PolicyTypeEgress) && !allowsPreSwitchEgress {
 		c.addFinding(Blocks, DNS, "policy",
 			"NetworkPolicies in kube-system block minato's DNS pods from reaching the API until the switch",
-			"allow egress for pods with "+NameLabel+"="+DNSName)
+			"allow egress for pods with "+NameLabel+"="+DNSWorkloadName)
 	}
 
 	checkIngressPolicies(c)

@@ -372,7 +372,7 @@ func TestMissingRightsAreReported(t *testing.T) {
 			t.Fatalf("without %s: %v", resource, err)
 		}
 		if !essential && !slices.ContainsFunc(preflight.Check(cluster).Findings,
-			func(f preflight.Item) bool { return f.Topic == "unread" && strings.Contains(f.Text, resource) }) {
+			func(f preflight.Finding) bool { return f.Topic == "unread" && strings.Contains(f.Text, resource) }) {
 			t.Errorf("the report does not say that it lacks %s", resource)
 		}
 	}

@@ -59,20 +59,20 @@ func equivalentAgentFlags(c kubeproxy.Config) AgentFlags {
 	setIf("pod-bridge-interface", proxy.BridgeInterface, true)
 	setIf("pod-interface-name-prefix", proxy.InterfacePrefix, true)
 
-	setIf("nodeport-addresses", joinRanges(proxy.NodePorts.Ranges), !proxy.NodePorts.Primary)
-	setIf("nodeport-addresses", strings.TrimSuffix("primary,"+joinRanges(proxy.NodePorts.Ranges), ","),
-		proxy.NodePorts.Primary)
+	setIf("nodeport-addresses", joinRanges(proxy.NodePortAddresses.Ranges), !proxy.NodePortAddresses.Primary)
+	setIf("nodeport-addresses", strings.TrimSuffix("primary,"+joinRanges(proxy.NodePortAddresses.Ranges), ","),
+		proxy.NodePortAddresses.Primary)
 	setIf("masquerade-all", "true", ptr.Deref(proxy.MasqueradeAll, false))
 	setIf("refuse-external-ips", "true", ptr.Deref(proxy.RefuseExternalIPs, false))
 	// By default, the agents serve NodePorts on localhost if nodeport-addresses includes loopback. Set the flag only if
 	// kube-proxy behaves differently.
 	setIf("localhost-nodeports", fmt.Sprint(c.LocalhostNodePorts),
-		c.LocalhostNodePorts != proxy.NodePorts.IncludesLoopback())
+		c.LocalhostNodePorts != proxy.NodePortAddresses.IncludesLoopback())
 	setIf("metrics-address", c.MetricsAddr.String(), c.MetricsAddr.IsValid() && !c.MetricsAddr.IsLoopback())
 
 	setIf(tcpBeLiberalSetting, "true", ptr.Deref(c.Conntrack.BeLiberal, false))
 	flags.setIfNotEmpty("conntrack-max-per-core", formatOptional(c.Conntrack.MaxPerCore))
-	flags.setIfNotEmpty("conntrack-min", formatOptional(c.Conntrack.Min))
+	flags.setIfNotEmpty("conntrack-min", formatOptional(c.Conntrack.MinEntries))
 	flags.setIfNotEmpty("conntrack-tcp-timeout-established", formatOptional(c.Conntrack.EstablishedTimeout))
 	flags.setIfNotEmpty("conntrack-tcp-timeout-close-wait", formatOptional(c.Conntrack.CloseWaitTimeout))
 	setIf("conntrack-udp-timeout", formatOptional(c.Conntrack.UDPTimeout), ptr.Deref(c.Conntrack.UDPTimeout, 0) > 0)
@@ -197,7 +197,7 @@ func checkProxySettings(c *checker, text, origin string) string {
 			"Connections that are open in IPVS break when its rules are removed", "")
 	}
 
-	nodePorts := settings.config.Proxy.NodePorts
+	nodePorts := settings.config.Proxy.NodePortAddresses
 	onAllAddresses := !nodePorts.Primary && len(nodePorts.Ranges) == 0
 	if !readByAgents && lacksLocalhostFlag && onAllAddresses {
 		c.addFinding(Differs, Proxy, "localhost", "kube-proxy serves NodePorts at 127.0.0.1, and minato only on request",

@@ -264,7 +264,7 @@ func (c *Cluster) readMinatoPods(ctx context.Context, client kubernetes.Interfac
 		}
 	}
 
-	names := []string{AgentName, DNSName, ingressWorkloadName, controllerName}
+	names := []string{AgentName, DNSWorkloadName, ingressWorkloadName, controllerName}
 	minatoPods := metav1.ListOptions{LabelSelector: NameLabel + " in (" + strings.Join(names, ",") + ")"}
 	slices.Sort(namespaces)
 	for _, namespace := range slices.Compact(namespaces) {

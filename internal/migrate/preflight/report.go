@@ -42,10 +42,10 @@ const (
 type Report struct {
 	Distribution    Distribution              `json:"distribution"`
 	Version         string                    `json:"version"` // kubelet version of the first node
-	Nodes           int                       `json:"nodes"`
+	NodeCount       int                       `json:"nodes"`
 	Implementations []Implementation          `json:"programs"`
 	Components      []report.ClusterComponent `json:"jobs"`
-	Findings        []Item                    `json:"findings"`
+	Findings        []Finding                 `json:"findings"`
 	Blocked         []Component               `json:"blocked"`
 	NextCommand     string                    `json:"next,omitempty"` // the command to run now
 	Steps           Steps                     `json:"steps"`
@@ -60,8 +60,8 @@ type Implementation struct {
 	State     string    `json:"state"`
 }
 
-// Item is a finding: a fact about the cluster that affects the migration.
-type Item struct {
+// Finding is a finding: a fact about the cluster that affects the migration.
+type Finding struct {
 	Level     Level     `json:"level"`
 	Component Component `json:"component"`
 	Class     string    `json:"class,omitempty"` // Ingress class, if the finding concerns one
@@ -83,7 +83,7 @@ const (
 	remedyNone                      // the component cannot be migrated
 )
 
-func (i Item) String() string { return strings.TrimSuffix(i.Text+"; "+i.Advice, "; ") }
+func (i Finding) String() string { return strings.TrimSuffix(i.Text+"; "+i.Advice, "; ") }
 
 // checker runs the checks on one cluster and collects their findings in a report.
 type checker struct {
@@ -96,9 +96,9 @@ func Check(cluster *Cluster) Report {
 	c := checker{Cluster: cluster, report: Report{
 		Distribution:    cluster.Distribution(),
 		Version:         cluster.kubeletVersion(),
-		Nodes:           len(cluster.Nodes),
+		NodeCount:       len(cluster.Nodes),
 		Implementations: []Implementation{},
-		Findings:        []Item{},
+		Findings:        []Finding{},
 		Blocked:         []Component{},
 	}}
 
@@ -126,7 +126,7 @@ func Check(cluster *Cluster) Report {
 		return slices.Index(components, a.Component) - slices.Index(components, b.Component)
 	})
 	// The alphabetical order of the levels (blocks, differs, note) is also their order of severity.
-	slices.SortStableFunc(r.Findings, func(a, b Item) int { return cmp.Compare(a.Level, b.Level) })
+	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return cmp.Compare(a.Level, b.Level) })
 
 	for _, component := range components[1:] { // skip AllComponents
 		if len(r.Blockers(component)) > 0 {
@@ -142,7 +142,7 @@ func Check(cluster *Cluster) Report {
 
 // addFinding adds a finding to the report, with any credentials in its text redacted.
 func (c *checker) addFinding(level Level, component Component, topic, text, advice string) {
-	c.report.Findings = append(c.report.Findings, Item{
+	c.report.Findings = append(c.report.Findings, Finding{
 		Level:     level,
 		Component: component,
 		Topic:     topic,
@@ -158,7 +158,7 @@ func (c *checker) addBlocker(r remedy, component Component, topic, text, advice 
 }
 
 func (c *checker) hasBlocker(component Component, r remedy) bool {
-	return slices.ContainsFunc(c.report.Blockers(component), func(f Item) bool { return f.remedy == r })
+	return slices.ContainsFunc(c.report.Blockers(component), func(f Finding) bool { return f.remedy == r })
 }
 
 // addFindingFor adds a finding about the named objects, and does nothing if names is empty. The names replace the first
@@ -179,8 +179,8 @@ func (c *checker) addImplementation(component Component, name, object, state str
 }
 
 // Blockers returns the findings that block the migration of a component.
-func (r Report) Blockers(component Component) []Item {
-	return slices.DeleteFunc(slices.Clone(r.Findings), func(f Item) bool {
+func (r Report) Blockers(component Component) []Finding {
+	return slices.DeleteFunc(slices.Clone(r.Findings), func(f Finding) bool {
 		return f.Level != Blocks || f.Component != component
 	})
 }
@@ -188,7 +188,8 @@ func (r Report) Blockers(component Component) []Item {
 // WriteText writes the report in human-readable form.
 func (r Report) WriteText(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
-	fmt.Fprintf(w, "%s, %s\n\n", strings.TrimSpace(string(r.Distribution)+" "+r.Version), plural.Count(r.Nodes, "node"))
+	fmt.Fprintf(w, "%s, %s\n\n", strings.TrimSpace(string(r.Distribution)+" "+r.Version),
+		plural.Count(r.NodeCount, "node"))
 	fmt.Fprintln(w, "COMPONENT\tPROGRAM\tOBJECT\tSTATE")
 	for _, p := range r.Implementations {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Component, p.Name, cmp.Or(p.Object, "-"), p.State)

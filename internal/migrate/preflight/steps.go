@@ -168,7 +168,7 @@ func installSteps(c *checker) (steps []Step) {
 
 	addRolloutWait(InstallNamespace, "deployments,daemonsets")
 	if values.DNS.Serve {
-		addRolloutWait(SystemNamespace, "deployment/"+DNSName)
+		addRolloutWait(SystemNamespace, "deployment/"+DNSWorkloadName)
 	}
 	return append(steps, install)
 }
@@ -259,9 +259,9 @@ func (p *migrationPlan) rollbackSteps(c *checker) (steps []Step) {
 	return append(steps, newStep(text+" Use the tool that has installed it."))
 }
 
-// SetInvocation adds a first step that sets the user's kubeconfig and context, if they are not empty. If minato ran as
+// AddShellSetup adds a first step that sets the user's kubeconfig and context, if they are not empty. If minato ran as
 // a kubectl plugin, the step also defines `minato` as a shell function.
-func (s *Steps) SetInvocation(kubeconfig, context string, plugin bool) {
+func (s *Steps) AddShellSetup(kubeconfig, context string, plugin bool) {
 	var commands []string
 	if kubeconfig != "" {
 		commands = append(commands, "export KUBECONFIG="+shellQuote(kubeconfig))

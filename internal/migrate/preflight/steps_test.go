@@ -208,7 +208,7 @@ func TestADryRunFindsPodSecurity(t *testing.T) {
 	} {
 		r := checkWith(t, variant{more: c.more}.text(t), c.refusal)
 		blocks := slices.ContainsFunc(r.Blockers(preflight.Proxy),
-			func(f preflight.Item) bool { return f.Topic == "pod-security" })
+			func(f preflight.Finding) bool { return f.Topic == "pod-security" })
 		steps := fmt.Sprint(r.Steps.Migrate)
 		if blocks != c.blocks || strings.Contains(steps, "namespace minato-system pod-security") != c.labels ||
 			strings.Contains(steps, "do not switch") {

@@ -24,9 +24,9 @@ const (
 	// UsedByLabelPrefix starts a label such as used-by.minato.io/nginx. The label marks the objects of ingress-nginx that
 	// minato still needs after a switch, and an admission policy in minato's chart prevents their deletion.
 	UsedByLabelPrefix = "used-by.minato.io/"
-	// FenceLabel is added to a Service's selector to keep new connections away from the ingress-nginx pods.
-	FenceLabel = "minato.io/moving"
-	classLabel = "minato.io/class"
+	// DeselectLabel is added to a Service's selector to keep new connections away from the ingress-nginx pods.
+	DeselectLabel = "minato.io/moving"
+	classLabel    = "minato.io/class"
 )
 
 // NginxController is an installation of ingress-nginx.
@@ -88,10 +88,10 @@ func (c *NginxController) isClientService(s *corev1.Service) bool {
 		slices.ContainsFunc(s.Spec.Ports, func(p corev1.ServicePort) bool { return c.clientTargetPort(p) != 0 })
 }
 
-// IsSelectedBy reports whether a Service selects the controller's pods, ignoring FenceLabel in its selector.
+// IsSelectedBy reports whether a Service selects the controller's pods, ignoring DeselectLabel in its selector.
 func (c *NginxController) IsSelectedBy(s *corev1.Service) bool {
 	selector := maps.Clone(s.Spec.Selector)
-	delete(selector, FenceLabel)
+	delete(selector, DeselectLabel)
 	return s.Namespace == c.GetNamespace() && len(selector) > 0 &&
 		labels.SelectorFromSet(selector).Matches(labels.Set(c.Template.Labels))
 }

@@ -44,9 +44,9 @@ func (c *Cluster) readTakeOverCheck(ctx context.Context, client kubernetes.Inter
 	nginxNodes, nginxRead := listNodes(t.Nginx.GetNamespace(), t.Nginx.Selector)
 	minatoNodes, minatoRead := listNodes(t.Deployment.Namespace, t.Deployment.Spec.Selector)
 	verdict, err := ingress.CheckCutover(ctx, client, ingress.Cutover{
-		From:   model.NameOf(t.Nginx),
-		Class:  t.Class,
-		Policy: t.policy,
+		NginxWorkload: model.NameOf(t.Nginx),
+		Class:         t.Class,
+		Policy:        t.policy,
 	})
 	if !c.readSucceeded("the routes of class "+t.Class, err) || !nginxRead || !minatoRead {
 		return nil
@@ -62,7 +62,7 @@ type takeOverChecker struct {
 }
 
 func (c takeOverChecker) addClassFinding(level Level, topic, text, advice string) {
-	c.report.Findings = append(c.report.Findings, Item{
+	c.report.Findings = append(c.report.Findings, Finding{
 		Level:     level,
 		Component: Ingress,
 		Class:     c.Class,
@@ -126,13 +126,14 @@ func (c takeOverChecker) checkIngresses() {
 
 	advice := "give each installation of ingress-nginx pods of its own, with its classes in " +
 		c.chartValuePath("config.take-over-class")
-	if len(c.Lost) > 0 {
-		c.addClassFinding(Blocks, "classes", "ingress-nginx serves Ingresses that the pods do not: "+AbbreviateList(c.Lost),
+	if len(c.NoLongerServed) > 0 {
+		c.addClassFinding(Blocks, "classes",
+			"ingress-nginx serves Ingresses that the pods do not: "+AbbreviateList(c.NoLongerServed),
 			advice)
 	}
-	if len(c.Gained) > 0 {
+	if len(c.NewlyServed) > 0 {
 		c.addClassFinding(Blocks, "classes",
-			"Ingresses that ingress-nginx does not serve would answer at its address: "+AbbreviateList(c.Gained),
+			"Ingresses that ingress-nginx does not serve would answer at its address: "+AbbreviateList(c.NewlyServed),
 			advice)
 	}
 }

@@ -50,13 +50,13 @@ type DNSValues struct {
 
 // IngressValues holds the chart values under the key ingress.
 type IngressValues struct {
-	Kind        string              `json:"kind,omitempty"`
-	Tolerations []corev1.Toleration `json:"tolerations,omitempty"`
-	Service     ProxyServiceValues  `json:"service,omitzero"`
+	Kind        string               `json:"kind,omitempty"`
+	Tolerations []corev1.Toleration  `json:"tolerations,omitempty"`
+	Service     IngressServiceValues `json:"service,omitzero"`
 }
 
-// ProxyServiceValues holds the chart values under the key ingress.service.
-type ProxyServiceValues struct {
+// IngressServiceValues holds the chart values under the key ingress.service.
+type IngressServiceValues struct {
 	Type  corev1.ServiceType `json:"type,omitempty"`
 	Class string             `json:"loadBalancerClass,omitempty"`
 }
@@ -133,7 +133,7 @@ func chartValues(c *checker) Values {
 	}
 
 	config := c.ConfigMaps.dnsConfig()
-	domain := cmp.Or(c.networkSettings().domain, kube.CorefileDomain(config.Corefile, config.Custom))
+	domain := cmp.Or(c.networkSettings().domain, kube.CorefileDomain(config.Corefile, config.CustomFiles))
 	if domain != "cluster.local" {
 		values.ClusterDomain = domain
 	}

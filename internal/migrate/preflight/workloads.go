@@ -27,7 +27,7 @@ const (
 	// InstallNamespace is the namespace in which the generated steps install minato.
 	InstallNamespace = kube.InstallNamespace
 	AgentName        = "minato-agent"
-	DNSName          = "minato-dns"
+	DNSWorkloadName  = "minato-dns"
 	// StoppedNodeName is a node name that no node has. Setting it as nodeName in a DaemonSet's pod template stops the
 	// DaemonSet. A nodeSelector or affinity would be reset by Helm and kubectl, or cause a conflict, but no manifest sets
 	// nodeName.
@@ -231,14 +231,14 @@ func (m ConfigMaps) configFile(
 func (w *Workloads) CoreDNS() []*appsv1.Deployment {
 	return filterItems(w.Deployments, func(d *appsv1.Deployment) bool {
 		return d.Namespace == SystemNamespace && d.Spec.Template.Labels[model.DNSLabel] == model.DNSLabelValue &&
-			d.Name != DNSName
+			d.Name != DNSWorkloadName
 	})
 }
 
 // MinatoDNS returns the Deployment of minato's DNS pods, or nil.
 func (w *Workloads) MinatoDNS() *appsv1.Deployment {
 	return findItem(w.Deployments, func(d *appsv1.Deployment) bool {
-		return d.Namespace == SystemNamespace && d.Name == DNSName
+		return d.Namespace == SystemNamespace && d.Name == DNSWorkloadName
 	})
 }
 

@@ -116,11 +116,11 @@ func excludeOtherPods(client *Pod, others []Labels) (exclusions model.Selector, 
 // its address.
 func (g *grant) setPeer(peer Endpoint, exclusions model.Selector) {
 	if peer.Pod == nil {
-		g.peerLocationYAML = fmt.Sprintf("ipBlock: {cidr: %q}", peer.Addrs)
-		if !peer.Addrs.IsSingleIP() {
+		g.peerLocationYAML = fmt.Sprintf("ipBlock: {cidr: %q}", peer.AddrRange)
+		if !peer.AddrRange.IsSingleIP() {
 			g.peerLocationYAML += " # the address is not known: narrow this range"
 		}
-		g.rule.Peers = []model.PolicyPeer{{CIDR: peer.Addrs}}
+		g.rule.Peers = []model.PolicyPeer{{CIDR: peer.AddrRange}}
 		return
 	}
 

@@ -18,7 +18,7 @@ func (e Entities) matchEntity(entity model.Entity) Tristate {
 		return Yes
 	case model.EntityWorld:
 		return e.World
-	case model.EntitySomeOutside:
+	case model.EntityUnknownExternal:
 		return min(e.World, Unknown) // the rule's exact addresses are unknown, so never Yes
 	case model.EntityNone:
 		return No
@@ -38,7 +38,7 @@ func (e Entities) matchEntity(entity model.Entity) Tristate {
 	return Unknown
 }
 
-// nameUnknownToCilium replaces Endpoint.Name if Cilium has not seen the DNS lookup. It matches no FQDN pattern.
+// nameUnknownToCilium replaces Endpoint.DNSName if Cilium has not seen the DNS lookup. It matches no FQDN pattern.
 const nameUnknownToCilium = "."
 
 // matchesName reports whether the endpoint's DNS name matches a toFQDNs pattern. The empty pattern always matches.
@@ -46,12 +46,12 @@ func (e Endpoint) matchesName(pattern string) Tristate {
 	switch {
 	case pattern == "":
 		return Yes
-	case e.Name == "":
+	case e.DNSName == "":
 		return Unknown
-	case e.Name == nameUnknownToCilium:
+	case e.DNSName == nameUnknownToCilium:
 		return No
 	}
-	return MatchFQDN(pattern, e.Name)
+	return MatchFQDN(pattern, e.DNSName)
 }
 
 // MatchFQDN reports whether a DNS name matches a pattern in Cilium's toFQDNs. The result is Unknown if a leading "**"
@@ -116,7 +116,7 @@ func OverridingPolicy(
 		for _, rule := range rules {
 			match := c.matchesRule(rule, policy.Namespace, d)
 			switch {
-			case rule.Partial && match != No:
+			case rule.AllowsOnlySomeRequests && match != No:
 				partialIndex = i
 			case match == Yes:
 				fullyAllowed = true

@@ -15,7 +15,7 @@ import (
 func DescribeRules(p model.NetworkPolicy, d Direction) (phrases []string) {
 	rules, _ := d.Rules(p)
 	for _, rule := range rules {
-		if !rule.Implied {
+		if !rule.AddedByMinato {
 			phrases = append(phrases, describeRule(rule, d, p.Namespace))
 		}
 	}

@@ -59,7 +59,7 @@ const EngineAnnotation = "minato.io/network-policy"
 // EngineState holds the settings with which `minato up` enforces NetworkPolicies.
 type EngineState struct {
 	Mode               Mode         `json:"mode"`
-	Proxy              []VirtualPod `json:"proxy"`            // see ProxyPods
+	ProxyPods          []VirtualPod `json:"proxy"`            // see ProxyPods
 	FailClosedPolicies []string     `json:"closed,omitempty"` // policies that cannot be programmed, as NAMESPACE/NAME
 }
 

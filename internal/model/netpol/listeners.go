@@ -94,9 +94,9 @@ func (ls ProxyListeners) Lookup(addr netip.AddrPort, protocol model.Protocol) (*
 	return nil, 0
 }
 
-// Expand returns a copy of the policy with extra egress rules. If the policy allows traffic to one of the proxy's
-// virtual pods, the extra rules allow the node addresses on which the proxy really listens.
-func (ls ProxyListeners) Expand(policy model.NetworkPolicy) model.NetworkPolicy {
+// AddListenerRules returns a copy of the policy with extra egress rules. If the policy allows traffic to one of the
+// proxy's virtual pods, the extra rules allow the node addresses on which the proxy really listens.
+func (ls ProxyListeners) AddListenerRules(policy model.NetworkPolicy) model.NetworkPolicy {
 	userRules := slices.Clip(policy.EgressRules) // keeps append from writing to the caller's array
 	policy.EgressRules = userRules
 
@@ -107,9 +107,9 @@ func (ls ProxyListeners) Expand(policy model.NetworkPolicy) model.NetworkPolicy 
 		}
 		for _, addr := range l.Addrs {
 			policy.EgressRules = append(policy.EgressRules, model.PolicyRule{
-				Implied: true,
-				Peers:   []model.PolicyPeer{{CIDR: netip.PrefixFrom(addr.Addr(), addr.Addr().BitLen())}},
-				Ports:   []model.PolicyPort{{Protocol: l.Protocol, First: addr.Port(), Last: addr.Port()}},
+				AddedByMinato: true,
+				Peers:         []model.PolicyPeer{{CIDR: netip.PrefixFrom(addr.Addr(), addr.Addr().BitLen())}},
+				Ports:         []model.PolicyPort{{Protocol: l.Protocol, First: addr.Port(), Last: addr.Port()}},
 			})
 		}
 	}

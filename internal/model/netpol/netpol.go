@@ -88,14 +88,14 @@ type Labels struct {
 	Known          map[string]string
 	Complete       bool   // Known contains all labels
 	ServiceAccount string // pods only: the value of model.ServiceAccountLabel; empty if unknown
-	// Product allows a guess about a pod whose labels are unknown. If it is "dns", for example, the selector app=web is
-	// assumed not to match the pod, while app=coredns still may. It may be empty.
-	Product string
+	// AppNameHint allows a guess about a pod whose labels are unknown. If it is "dns", for example, the selector app=web
+	// is assumed not to match the pod, while app=coredns still may. It may be empty.
+	AppNameHint string
 }
 
 // selectsOtherApp reports whether a requirement asks for an application whose name does not contain l.Product.
 func (l Labels) selectsOtherApp(r model.Requirement) bool {
-	if l.Product == "" || len(r.Values) == 0 || isPseudoLabel(r.Key) {
+	if l.AppNameHint == "" || len(r.Values) == 0 || isPseudoLabel(r.Key) {
 		return false
 	}
 
@@ -105,7 +105,7 @@ func (l Labels) selectsOtherApp(r model.Requirement) bool {
 		return false
 	}
 
-	return !slices.ContainsFunc(r.Values, func(value string) bool { return strings.Contains(value, l.Product) })
+	return !slices.ContainsFunc(r.Values, func(value string) bool { return strings.Contains(value, l.AppNameHint) })
 }
 
 // isPseudoLabel reports whether key is a label that Cilium selectors can match although pods do not carry it.
@@ -154,23 +154,23 @@ func (p *Pod) inNamespace(namespace string) Tristate {
 
 // Endpoint is the client or the server of a connection.
 type Endpoint struct {
-	Pod                   *Pod         // nil for a node or a machine outside the cluster
-	Addrs                 netip.Prefix // the address, or the range in which the unknown address lies
-	Aliases               []*Pod       // other pods that a rule may select to match this endpoint
-	OutsideNarrowerBlocks bool         // if a CIDR covers only part of Addrs, assume that it does not match
+	Pod                        *Pod         // nil for a node or a machine outside the cluster
+	AddrRange                  netip.Prefix // the address, or the range in which the unknown address lies
+	Aliases                    []*Pod       // other pods that a rule may select to match this endpoint
+	AssumeOutsideNarrowerCIDRs bool         // if a CIDR covers only part of Addrs, assume that it does not match
 	// AssumedRange says whether the address is private or public, for use when Addrs covers a whole IP family.
 	AssumedRange AddrClass
-	Name         string // the DNS name by which the client found an external machine; empty if unknown
+	DNSName      string // the DNS name by which the client found an external machine; empty if unknown
 	Entities     Entities
 }
 
 // inPrefix reports whether the endpoint's address lies in prefix.
 func (e Endpoint) inPrefix(prefix netip.Prefix) Tristate {
-	if !prefix.Overlaps(e.Addrs) {
+	if !prefix.Overlaps(e.AddrRange) {
 		return No
 	}
-	if prefix.Bits() > e.Addrs.Bits() { // prefix covers only some of the possible addresses
-		return unknownIf(!e.OutsideNarrowerBlocks)
+	if prefix.Bits() > e.AddrRange.Bits() { // prefix covers only some of the possible addresses
+		return unknownIf(!e.AssumeOutsideNarrowerCIDRs)
 	}
 	return Yes
 }
@@ -300,7 +300,7 @@ type Decision struct {
 func Decide(policies []model.NetworkPolicy, d Direction, c Connection) Decision {
 	// Cilium can match an external server by name only if it has seen the client's DNS lookup.
 	if d == Egress && c.To.Entities.World != No && !ProxiesDNS(policies, c.From) {
-		c.To.Name = nameUnknownToCilium
+		c.To.DNSName = nameUnknownToCilium
 	}
 	return decideWith(policies, d, c, func(p model.NetworkPolicy) Tristate { return c.allowedBy(p, d) })
 }

@@ -51,7 +51,7 @@ func parse(t *testing.T, documents string) (all objects) {
 
 func machine(addr string) netpol.Endpoint {
 	a := netip.MustParseAddr(addr)
-	return netpol.Endpoint{Addrs: netip.PrefixFrom(a, a.BitLen())}
+	return netpol.Endpoint{AddrRange: netip.PrefixFrom(a, a.BitLen())}
 }
 
 // pod returns a pod of namespace red, which has the label team=red, or of another one without that label.
@@ -68,7 +68,7 @@ func pod(addr, namespace, set string, ports ...model.Port) netpol.Endpoint {
 
 // unlabelled hides the labels, ports and address of a pod, and the labels of its namespace.
 func unlabelled(e netpol.Endpoint) netpol.Endpoint {
-	e.Addrs = netip.PrefixFrom(e.Addrs.Addr(), e.Addrs.Bits()/2).Masked()
+	e.AddrRange = netip.PrefixFrom(e.AddrRange.Addr(), e.AddrRange.Bits()/2).Masked()
 	if p := e.Pod; p != nil {
 		e.Pod = &netpol.Pod{Namespace: p.Namespace,
 			NamespaceLabels: netpol.Labels{Known: map[string]string{netpol.NamespaceNameLabel: p.Namespace}}}
@@ -153,7 +153,7 @@ func TestKubeRouterDepartsFromTheSpecification(t *testing.T) {
 		c := netpol.Connection{From: client, To: tt.to, Port: 8080, Protocol: model.TCP}
 		got := netpol.KubeRouterDeviation(redPolicy(t, tt.spec), netpol.Egress, c, neighbours)
 		if !strings.Contains(got, tt.want) || tt.want == "" && got != "" {
-			t.Errorf("%s, to %s: got %q, want %q", tt.spec, tt.to.Addrs, got, tt.want)
+			t.Errorf("%s, to %s: got %q, want %q", tt.spec, tt.to.AddrRange, got, tt.want)
 		}
 	}
 }
@@ -197,7 +197,7 @@ func selects(s *metav1.LabelSelector, l netpol.Labels) bool {
 func hasPeer(peers []networkingv1.NetworkPolicyPeer, namespace string, e netpol.Endpoint) bool {
 	holds := func(cidr string) bool {
 		_, block, _ := net.ParseCIDR(cidr)
-		return block.Contains(e.Addrs.Addr().AsSlice())
+		return block.Contains(e.AddrRange.Addr().AsSlice())
 	}
 	return peers == nil || slices.ContainsFunc(peers, func(p networkingv1.NetworkPolicyPeer) bool {
 		if p.IPBlock != nil {
@@ -280,7 +280,7 @@ func TestRandomPoliciesDecideAsTheOracleAndMissingFactsNeverMislead(t *testing.T
 
 func TestTheSuggestedPolicyAllowsItsConnectionAndChangesNoOther(t *testing.T) {
 	connections, suggested := allConnections(), 0
-	for seed := range testenv.Rounds(uint64(200)) {
+	for seed := range testenv.PropertyTestRounds(uint64(200)) {
 		before, d := randomPolicies(seed), directions[seed%2]
 		denied := slices.DeleteFunc(slices.Clone(connections), func(c netpol.Connection) bool { return oracle(before, d, c) })
 		if len(denied) == 0 {
@@ -302,7 +302,7 @@ func TestTheSuggestedPolicyAllowsItsConnectionAndChangesNoOther(t *testing.T) {
 			}
 		}
 	}
-	if suggested < testenv.Rounds(100) {
+	if suggested < testenv.PropertyTestRounds(100) {
 		t.Errorf("only %d policies were suggested", suggested)
 	}
 }
@@ -363,10 +363,10 @@ func TestEgressReachesTheProxyOnlyIfARuleNamesIt(t *testing.T) {
 		"to: [{namespaceSelector: {}, podSelector: {matchExpressions: [{key: a, operator: DoesNotExist}]}}]":  0,
 		"to: [{podSelector: {matchLabels: {app.kubernetes.io/name: minato-ingress}}}]":                        0,
 	} {
-		policies := []model.NetworkPolicy{entrances.Expand(redPolicy(t, "egress: [{"+rule+"}]")[0])}
+		policies := []model.NetworkPolicy{entrances.AddListenerRules(redPolicy(t, "egress: [{"+rule+"}]")[0])}
 		for _, port := range []uint16{80, 10250, 23800} {
 			c := netpol.Connection{From: pod("10.0.1.1", "red", "app=a"), Port: port, Protocol: model.TCP,
-				To: netpol.Endpoint{Addrs: netip.MustParsePrefix("192.0.2.1/32")}}
+				To: netpol.Endpoint{AddrRange: netip.MustParsePrefix("192.0.2.1/32")}}
 			if open := netpol.Decide(policies, netpol.Egress, c).Allowed == netpol.Yes; open != (port == want) {
 				t.Errorf("%s: port %d is open: %t", rule, port, open)
 			}

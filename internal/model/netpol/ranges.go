@@ -37,8 +37,8 @@ func (e Endpoint) inIPBlock(peer model.PolicyPeer) Tristate {
 	// The address is only known to be private. Try each private range, and return Unknown if the results differ.
 	lowest, highest := Yes, No
 	for _, prefix := range privateRanges {
-		if prefix.Overlaps(e.Addrs) {
-			result := Endpoint{Addrs: prefix}.inIPBlock(peer)
+		if prefix.Overlaps(e.AddrRange) {
+			result := Endpoint{AddrRange: prefix}.inIPBlock(peer)
 			lowest = min(lowest, result)
 			highest = max(highest, result)
 		}

@@ -43,8 +43,8 @@ func (l Labels) stableLabels() map[string]string {
 // HasStableLabel reports whether at least one label is the same for all pods and releases of a workload.
 func (l Labels) HasStableLabel() bool { return len(l.stableLabels()) > 0 }
 
-// MaySelect reports whether a selector that is generated from l would also match a pod with podLabels.
-func (l Labels) MaySelect(podLabels map[string]string) bool {
+// GeneratedSelectorMatches reports whether a selector that is generated from l would also match a pod with podLabels.
+func (l Labels) GeneratedSelectorMatches(podLabels map[string]string) bool {
 	return newYAMLSelector(l, nil).Matches(podLabels)
 }
 

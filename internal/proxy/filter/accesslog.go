@@ -36,7 +36,7 @@ func startTrace(x *exchange) bool {
 		x.call.Trace = &upstream.Trace{
 			Context:    x.ctx,
 			Response:   &x.response,
-			KeepHeader: accessLog != nil && accessLog.UsesBackendHeaders,
+			KeepHeader: accessLog != nil && accessLog.LogsBackendResponseHeaders,
 		}
 		x.ctx = x.call.Trace
 	}
@@ -57,7 +57,7 @@ type requestReport struct {
 func (x *exchange) closeResponse() (headSize int64) {
 	if x.nginxClass != nil && !x.closeWithoutResponse {
 		headSize = responseHeadSize(&x.response)
-		if x.nginxClass.AccessLog != nil && x.nginxClass.AccessLog.UsesSentHeaders {
+		if x.nginxClass.AccessLog != nil && x.nginxClass.AccessLog.LogsClientResponseHeaders {
 			x.response.Header = x.response.Header.Clone()
 		}
 	}
@@ -108,12 +108,12 @@ func (r *requestReport) shouldLog(accessLog *model.AccessLog) bool {
 
 func (r *requestReport) recordMetrics() {
 	host := table.NormalizeHost(r.in.Host)
-	sample := record.Sample{
+	sample := record.RequestSample{
 		Source:           r.outcome.Source,
 		Status:           r.statusCode(),
 		Method:           r.in.Method,
 		Host:             host,
-		DefinedHost:      host == r.serverName(),
+		IsExactHost:      host == r.serverName(),
 		Canary:           r.canaryUpstreamName(),
 		Duration:         r.outcome.Duration,
 		BytesReceived:    r.requestLength(),

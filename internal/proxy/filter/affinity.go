@@ -9,7 +9,7 @@ func setAffinityCookie(x *exchange) {
 		return
 	}
 	// Set no cookie if the request went to a canary backend that is exempt from session affinity.
-	if affinity.IgnoreInCanary && x.pool != x.routes.Pools.Get(x.rule.FirstPool()) {
+	if affinity.NoCookieForCanary && x.pool != x.routes.Pools.Get(x.rule.FirstPool()) {
 		return
 	}
 

@@ -65,7 +65,7 @@ func fetchExternalAuth(x *exchange, auth *model.ExternalAuth) (upstream.FetchRes
 	host := cmp.Or(auth.Host, x.variableValue("host"))
 	serverURL := scheme + host
 
-	pool, err := x.serverPool(upstream.Server{URL: serverURL, IsRequestHost: auth.Host == "", VerifyTLS: true})
+	pool, err := x.serverPool(upstream.Server{URL: serverURL, HostIsFromRequest: auth.Host == "", VerifyTLS: true})
 	if err != nil {
 		return upstream.FetchResult{}, err
 	}

@@ -69,7 +69,7 @@ func newAuthFilterRequest(x *exchange, filter *model.AuthFilter) *message.Reques
 	return &message.Request{
 		Method: x.in.Method,
 		Host:   host,
-		Path:   filter.Prefix + x.path.Escaped,
+		Path:   filter.PathPrefix + x.path.Escaped,
 		Query:  x.in.Query,
 		Header: header,
 		Body:   x.out.Body,

@@ -57,7 +57,7 @@ func acquireBudget(x *exchange) bool {
 	}
 
 	// Tell the HTTP server that the request is now covered by the budget.
-	if pacer, isPacer := x.responder.(message.Pacer); isPacer {
+	if pacer, isPacer := x.responder.(message.ReadThrottler); isPacer {
 		pacer.MarkCounted()
 	}
 	return false
@@ -97,8 +97,8 @@ func (x *exchange) needsUploadWindow() bool {
 func (x *exchange) isHTTP3() bool { return x.in.Protocol == "HTTP/3.0" }
 
 // budgetHolder returns the client, namespace and host that the request is charged to.
-func (x *exchange) budgetHolder() connlimit.Holder {
-	holder := connlimit.Holder{Client: x.clientAddr}
+func (x *exchange) budgetHolder() connlimit.ClaimOwner {
+	holder := connlimit.ClaimOwner{Client: x.clientAddr}
 	if x.gateway != nil && !x.chain.TrustsProxies() {
 		// Ignore a forwarded address: a Gateway's owner could choose to trust forged ones, and charge other clients.
 		holder.Client = x.in.Conn.SocketAddr
@@ -161,7 +161,7 @@ func (w *uploadWindows) adjustReservation(x *exchange, delta int64) bool {
 	// Uploads on one connection share whole flow-control windows, so round up. The first maxSmallBodySize bytes need no
 	// reservation.
 	streams := (window.maxUnreadBytes - maxSmallBodySize + limit.StreamBytes - 1) / limit.StreamBytes
-	needed := int(min(streams, limit.MaxStreams))
+	needed := int(min(streams, limit.StreamWindowsPerConn))
 	// An upload needs at most one window, so at most one claim is acquired or released.
 	switch {
 	case needed > len(window.claims):

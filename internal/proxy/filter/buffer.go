@@ -22,7 +22,7 @@ func (x *exchange) shouldBufferBody() bool {
 	if x.requestedUpgrade() != "" && !isUpgradeToHTTPOrTLS(x.in.Upgrade) {
 		return false
 	}
-	return x.chain.Spool.CanEverFit(x.in.Body.Length)
+	return x.chain.Spool.FitsDiskLimit(x.in.Body.Length)
 }
 
 // isGRPC reports whether the Content-Type is gRPC. gRPC-Web does not count.

@@ -150,7 +150,7 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 	}
 
 	var err error
-	x.response.Flush = x.waitForFlush
+	x.response.FlushBeforeReturn = x.waitForFlush
 	x.bytesSent, err = client.Respond(&x.response)
 	if err != nil {
 		x.logDebug("ingress: response cut off", err)

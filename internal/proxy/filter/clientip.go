@@ -37,7 +37,7 @@ func identifyClient(x *exchange) bool {
 		x.port = chain.httpsPort
 	}
 	if x.gateway != nil {
-		x.port = x.gateway.PublicString
+		x.port = x.gateway.PublicPortString
 	}
 	if !conn.TLS && conn.LocalPort == route.DefaultPorts.HTTPS { // the load balancer has terminated TLS
 		x.scheme = "https"

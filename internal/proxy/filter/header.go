@@ -64,8 +64,8 @@ func setResponseHeaders(x *exchange) {
 func (x *exchange) advertiseHTTP3() {
 	publicPort := "443"
 	altSvc := `h3=":443"; ma=3600`
-	if x.gateway != nil && x.gateway.PublicString != publicPort {
-		publicPort = x.gateway.PublicString
+	if x.gateway != nil && x.gateway.PublicPortString != publicPort {
+		publicPort = x.gateway.PublicPortString
 		altSvc = `h3=":` + publicPort + `"; ma=3600`
 	}
 

@@ -160,10 +160,10 @@ func (r *requestReport) attemptVariable(attempt *upstream.Attempt, name string) 
 	case "response_length":
 		// If the final response has no Content-Length or no body, report the bytes that were sent to the client.
 		isFinalAttempt := attempt.TotalDuration == upstream.NotReached
-		if isFinalAttempt && (attempt.Length == message.UnknownLength || !message.HasBody(r.in.Method, attempt.Status)) {
+		if isFinalAttempt && (attempt.BodyLength == message.UnknownLength || !message.HasBody(r.in.Method, attempt.Status)) {
 			return formatInt(r.outcome.BytesSent)
 		}
-		return formatInt(attempt.Length)
+		return formatInt(attempt.BodyLength)
 	}
 	return "-"
 }

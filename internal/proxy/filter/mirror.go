@@ -51,7 +51,7 @@ func (m *mirrorTracker) acquire(x *exchange, req *mirrorRequest, maxInFlight int
 	}
 
 	var ok bool
-	req.budgetClaim, ok = budget.Acquire(connlimit.Holder{Namespace: namespace}, 2*req.maxBodySize)
+	req.budgetClaim, ok = budget.Acquire(connlimit.ClaimOwner{Namespace: namespace}, 2*req.maxBodySize)
 	if !ok {
 		return connlimit.ErrBudgetExhausted
 	}
@@ -99,7 +99,7 @@ func mirrorToServers(x *exchange) bool {
 	// The mirrors of an Ingress are given as URLs.
 	for i := range x.policy.Mirrors {
 		mirror := &x.policy.Mirrors[i]
-		if !isSampled(mirror.Weight, mirror.Total) {
+		if !isSampled(mirror.Weight, mirror.WeightTotal) {
 			continue
 		}
 		pool, err := x.serverPool(upstream.Server{URL: mirror.Server})

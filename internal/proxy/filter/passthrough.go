@@ -39,7 +39,7 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.
 
 	// An Ingress has a single backend for passthrough. A Gateway route chooses among its backends by weight.
 	poolName := rule.FirstPool()
-	opts := upstream.StreamOptions{TLSTerminated: terminated, Postgres: conn.Postgres}
+	opts := upstream.StreamOptions{TLSTerminated: terminated, IsPostgres: conn.NeedsPostgresSSLRequest}
 	if x.gateway != nil {
 		backend := rule.ChooseBackend(rand.Int())
 		if backend == nil || backend.ErrorStatus != 0 {

@@ -102,7 +102,7 @@ func (x *exchange) backendForAffinityCookie() *table.Backend {
 
 	// Backends after the first are canaries. IgnoreInCanary exempts them from session affinity.
 	backends := x.rule.Backends
-	if x.policy.Affinity.IgnoreInCanary && len(backends) > 1 {
+	if x.policy.Affinity.NoCookieForCanary && len(backends) > 1 {
 		backends = backends[:1]
 	}
 

@@ -174,10 +174,10 @@ func setClassResponseHeaders(x *exchange) {
 	headers := &x.proxyConfig.Headers
 	h := &x.response.Header
 	if x.responseSource == fromBackend {
-		for _, name := range headers.Hidden {
+		for _, name := range headers.HiddenResponseHeaders {
 			h.Del(name)
 		}
-		if headers.HideServer {
+		if headers.HideServerHeader {
 			h.Del("Server")
 		}
 	}

@@ -42,9 +42,9 @@ func findRule(x *exchange) bool {
 	}
 
 	// If no path matches, use the host's Unmatched rule, if any. It runs the host's checks and then responds with 404.
-	x.rule = cmp.Or(result.Rule, result.Unmatched)
+	x.rule = cmp.Or(result.Rule, result.NotFoundRule)
 	if x.rule == nil {
-		x.applyProxyConfig(x.routes.Plan.Port(req.Port).Controller)
+		x.applyProxyConfig(x.routes.Plan.Port(req.Port).ProxyConfig)
 		return x.reject(http.StatusNotFound, noRuleMessage)
 	}
 	return x.applyRule(result)
@@ -56,7 +56,7 @@ func (x *exchange) applyRule(result table.Result) (answered bool) {
 	x.policy = x.rule.Policy
 	x.requireHTTPS = result.RedirectsToHTTPS()
 	if x.gateway == nil {
-		x.applyProxyConfig(x.rule.Controller)
+		x.applyProxyConfig(x.rule.ProxyConfig)
 	}
 
 	if x.rule.FailsClosed() {
@@ -70,12 +70,12 @@ func findGatewayRoute(x *exchange) bool {
 	conn := x.in.Conn
 	plan := x.routes.Plan
 	// The Gateway may have changed since the connection was accepted, so check that its port would still accept it.
-	port := LookupPort(plan, x.gateway, conn.TLS)
+	port := LookupGatewayPort(plan, x.gateway, conn.TLS)
 	if port == nil || !portAccepts(port, conn) {
 		x.response.CloseConn = true
 		return x.reject(http.StatusMisdirectedRequest, "The listener of this connection has changed. Open a new one.")
 	}
-	x.applyProxyConfig(port.Controller)
+	x.applyProxyConfig(port.ProxyConfig)
 
 	req := table.Request{Port: port.Number, SNI: conn.ServerName, Host: table.NormalizeHost(x.in.Host), Path: x.path}
 	result := plan.Lookup(req, x.variableFunc)
@@ -90,11 +90,11 @@ func findGatewayRoute(x *exchange) bool {
 	return x.applyRule(result)
 }
 
-// LookupPort returns the plan's entry for the Gateway port on which a connection was accepted. It returns nil if that
-// port has since been removed or reassigned, or has switched between TLS and plain text.
-func LookupPort(plan *route.Plan, accepted *message.GatewayPort, useTLS bool) *table.Port {
-	port := plan.Port(accepted.Target)
-	if port != nil && port.Owner == accepted.Name && port.PublicPort == accepted.Public && port.TLS == useTLS {
+// LookupGatewayPort returns the plan's entry for the Gateway port on which a connection was accepted. It returns nil if
+// that port has since been removed or reassigned, or has switched between TLS and plain text.
+func LookupGatewayPort(plan *route.Plan, accepted *message.GatewayPort, useTLS bool) *table.Port {
+	port := plan.Port(accepted.ListenPort)
+	if port != nil && port.Gateway == accepted.Name && port.PublicPort == accepted.PublicPort && port.TLS == useTLS {
 		return port
 	}
 	return nil
@@ -105,7 +105,7 @@ func portAccepts(port *table.Port, conn *message.Conn) bool {
 	if conn.TLS && !listenerAccepts(port.Listener(conn.ServerName), conn) {
 		return false
 	}
-	return conn.TrustsProxyHeader == nil || conn.TrustsProxyHeader(port.Controller)
+	return conn.TrustsProxyHeader == nil || conn.TrustsProxyHeader(port.ProxyConfig)
 }
 
 // listenerAccepts reports whether listener, which may be nil, would still accept the TLS handshake of an open

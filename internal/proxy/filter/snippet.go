@@ -20,7 +20,7 @@ import (
 func (x *exchange) rerunSnippetsIfNeeded(req table.Request, result table.Result) table.Result {
 	// Get the forwarded client address without changing the request yet.
 	original := x.origin
-	x.applyProxyConfig(result.SnippetRule.Controller)
+	x.applyProxyConfig(result.SnippetRule.ProxyConfig)
 	forwarded := x.origin
 	x.origin = original
 

@@ -79,7 +79,7 @@ func (u *upload) awaitFullySent() bool {
 	select {
 	case <-u.done:
 		return u.err == nil
-	case <-time.After(wire.SlowPathDelay):
+	case <-time.After(wire.LongWaitThreshold):
 		return false
 	}
 }

@@ -49,7 +49,8 @@ func connected(t *testing.T, f func(*client)) {
 		near, far := net.Pipe()
 		c := &client{t: t, socket: near, reading: make(chan struct{}, 1), release: make(chan struct{})}
 		c.server = &Server{Handler: c, ReadHeaderTimeout: headTime, WriteTimeout: silenceTime, IdleTimeout: idleTime,
-			Window: connlimit.FlowControlWindow{StreamBytes: 128 << 10, MaxStreams: 2}, Log: slog.New(slog.DiscardHandler)}
+			Window: connlimit.FlowControlWindow{StreamBytes: 128 << 10, StreamWindowsPerConn: 2},
+			Log:    slog.New(slog.DiscardHandler)}
 		ended := make(chan struct{})
 		c.server.Serve(far, new(message.Conn), func() { close(ended) })
 		defer func() { near.Close(); <-ended; time.Sleep(workerIdleTimeout) }() // synctest fails if a goroutine is left
@@ -121,7 +122,7 @@ func (c *client) Serve(ctx context.Context, r *message.Request, w message.Respon
 	if r.Query == "?late" {
 		<-c.release
 	}
-	w.(message.Pacer).MarkCounted()
+	w.(message.ReadThrottler).MarkCounted()
 	switch r.Path {
 	case "/wait":
 		<-ctx.Done()

@@ -89,7 +89,7 @@ func (s *stream) delayReset() {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
 
-	deadline := time.Now().Add(wire.SlowPathDelay)
+	deadline := time.Now().Add(wire.LongWaitThreshold)
 	for !s.isClosed() {
 		if !waitUntil(&s.stateChanged, deadline) {
 			return

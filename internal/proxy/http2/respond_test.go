@@ -83,7 +83,7 @@ func TestAnAnswerDuringAnUpload(t *testing.T) {
 		c.expect("1 HEADERS :status=103 link=</a>", "1 HEADERS :status=100")
 		time.Sleep(time.Second)
 		c.expect("1 HEADERS :status=408 content-length=4", "1 DATA 4 END")
-		time.Sleep(wire.SlowPathDelay)
+		time.Sleep(wire.LongWaitThreshold)
 		c.expect("1 RST_STREAM NO_ERROR")
 	})
 }

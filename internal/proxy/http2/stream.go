@@ -85,7 +85,7 @@ func (s *stream) serve() {
 	}
 }
 
-// MarkCounted implements message.Pacer.
+// MarkCounted implements message.ReadThrottler.
 func (s *stream) MarkCounted() {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()

@@ -41,9 +41,10 @@ type Responder interface {
 	SetReadDeadline(time.Time) error
 }
 
-// Pacer is a Responder that stops reading from its client while new requests hold too much memory. A Handler calls
-// MarkCounted once the request is charged to the proxy's memory budget, and must do so before it blocks on anything.
-type Pacer interface{ MarkCounted() }
+// ReadThrottler is a Responder that stops reading from its client while new requests hold too much memory. A Handler
+// calls MarkCounted once the request is charged to the proxy's memory budget, and must do so before it blocks on
+// anything.
+type ReadThrottler interface{ MarkCounted() }
 
 // InterimWriter forwards 1xx responses, such as 103 Early Hints, to the client.
 type InterimWriter interface {
@@ -125,8 +126,8 @@ type Conn struct {
 	// HasHTTP3 says whether the same port serves HTTP/3 now; nil if it never does.
 	HasHTTP3  *atomic.Bool
 	LimitSlot *connlimit.Slot // entry in the connection limit; nil without a limit
-	// Postgres means that the backend must be sent a PostgreSQL SSLRequest before the TLS handshake.
-	Postgres bool
+	// NeedsPostgresSSLRequest means that the backend must be sent a PostgreSQL SSLRequest before the TLS handshake.
+	NeedsPostgresSSLRequest bool
 
 	closed  atomic.Bool
 	onClose atomic.Pointer[func(*Conn)]
@@ -139,13 +140,13 @@ func (c *Conn) OnClose(f func(*Conn)) bool {
 	return !c.closed.Load()
 }
 
-// HasOnClose reports whether OnClose was called.
-func (c *Conn) HasOnClose() bool { return c.onClose.Load() != nil }
+// HasCloseCallback reports whether OnClose was called.
+func (c *Conn) HasCloseCallback() bool { return c.onClose.Load() != nil }
 
 // MarkClosed records that no more requests will arrive on the connection, and calls the OnClose callback.
 func (c *Conn) MarkClosed() {
 	c.closed.Store(true)
-	if c.HasOnClose() {
+	if c.HasCloseCallback() {
 		(*c.onClose.Load())(c)
 	}
 }
@@ -153,9 +154,9 @@ func (c *Conn) MarkClosed() {
 // GatewayPort identifies the Gateway port that accepted a connection. The connection keeps this identity even if the
 // proxy later uses the same listening port for another Gateway port.
 type GatewayPort struct {
-	Name           model.ObjectName // the Gateway's name
-	Target, Public uint16           // where the proxy listens, and where clients connect
-	PublicString   string
+	Name                   model.ObjectName // the Gateway's name
+	ListenPort, PublicPort uint16           // where the proxy listens, and where clients connect
+	PublicPortString       string
 }
 
 // Request is a request from a client, or for a backend.
@@ -206,12 +207,12 @@ func (r *Request) SetTarget(target string) {
 
 // Response is the response of a backend, or of a filter.
 type Response struct {
-	Status    int
-	Reason    string // empty means the standard text for Status
-	Header    Header // without hop-by-hop headers
-	Body      Body
-	CloseConn bool // tells the client to send no more requests on this connection
-	Flush     bool // makes Respond flush the body, which net/http would otherwise do later
+	Status            int
+	Reason            string // empty means the standard text for Status
+	Header            Header // without hop-by-hop headers
+	Body              Body
+	CloseConn         bool // tells the client to send no more requests on this connection
+	FlushBeforeReturn bool // makes Respond flush the body, which net/http would otherwise do later
 	// Tunnel is the backend connection after a 101 response, and Upgrade is its new protocol. Closing Body closes the
 	// tunnel.
 	Tunnel  net.Conn

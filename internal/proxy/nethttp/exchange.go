@@ -246,11 +246,11 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 		// net/http resets the stream after the response. Send the body first and pause, because curl 7.88 drops a body that
 		// arrives together with the reset.
 		err = x.flush()
-		time.Sleep(wire.SlowPathDelay)
+		time.Sleep(wire.LongWaitThreshold)
 	}
 
 	// Wait until the last bytes are sent, if requested. By default net/http sends them after the handler has returned.
-	if r.Flush && sent > 0 && err == nil {
+	if r.FlushBeforeReturn && sent > 0 && err == nil {
 		err = x.flushFinal()
 	}
 	if partlyReadHTTP1 && err == nil { // the server must not wait for the rest of the body

@@ -43,7 +43,7 @@ func TestAnErrorDuringAnUploadIsSentWellBeforeItsStreamIsReset(t *testing.T) {
 	x.request.Body.Stream = &x.upload
 	began := time.Now()
 	_, err := x.Respond(&message.Response{Status: 413, Body: message.BytesBody([]byte("too large"))})
-	if took := time.Since(began); err != nil || !w.Flushed || took < wire.SlowPathDelay {
+	if took := time.Since(began); err != nil || !w.Flushed || took < wire.LongWaitThreshold {
 		t.Errorf("it returns after %s with %v; flushed: %t", took, err, w.Flushed)
 	}
 }

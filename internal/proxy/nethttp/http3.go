@@ -166,7 +166,7 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 
 	// A request's namespace is unknown until its header is read, so charge it to a placeholder namespace until then. A
 	// namespace may use only three quarters of the budget, which leaves the rest for TCP clients.
-	holder := connlimit.Holder{Client: c.info.SocketAddr, Namespace: "(HTTP/3)"}
+	holder := connlimit.ClaimOwner{Client: c.info.SocketAddr, Namespace: "(HTTP/3)"}
 	server := &http3.Server{
 		MaxHeaderBytes:    message.MaxRequestHeaderBytes,
 		ReadHeaderTimeout: c.ReadHeaderTimeout,

@@ -99,7 +99,7 @@ func (l *connLease) RoundTrip(r *http.Request) (*http.Response, error) {
 	response, err := conn.RoundTrip(r)
 	l.markStarted()
 	if err != nil {
-		l.pool.releaseConn(conn, conn.socket.Stalled())
+		l.pool.releaseConn(conn, conn.socket.IsStalled())
 		if isUnprocessed(err) {
 			return nil, message.ErrUnprocessed
 		}

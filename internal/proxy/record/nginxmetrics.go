@@ -29,13 +29,13 @@ var knownMethods = strings.Fields(
 	"GET POST HEAD PUT DELETE PATCH OPTIONS CONNECT TRACE PROPFIND PROPPATCH MKCOL COPY " +
 		"MOVE LOCK UNLOCK REPORT SEARCH MKCALENDAR")
 
-// Sample describes a finished request of an IngressClass that was taken over from ingress-nginx. Its strings need to be
-// valid only during ClassMetrics.Observe.
-type Sample struct {
+// RequestSample describes a finished request of an IngressClass that was taken over from ingress-nginx. Its strings
+// need to be valid only during ClassMetrics.Observe.
+type RequestSample struct {
 	Source                              model.ObjectRef // zero if no rule has matched
 	Status                              int
 	Method, Host, Path, Service, Canary string
-	DefinedHost                         bool // an Ingress names this exact host, not just a wildcard
+	IsExactHost                         bool // an Ingress names this exact host, not just a wildcard
 
 	Duration                                          time.Duration
 	ConnectDuration, HeaderDuration, ResponseDuration time.Duration // backend timings; negative if unknown
@@ -46,49 +46,49 @@ type Sample struct {
 var nginxHistograms = [...]struct {
 	name, help string
 	bounds     func(*model.ControllerMetrics) []float64
-	value      func(*Sample) float64
+	value      func(*RequestSample) float64
 }{
 	{
 		name:   "request_duration_seconds",
 		help:   "Time from a request to the end of its response.",
 		bounds: timeBuckets,
-		value:  func(s *Sample) float64 { return s.Duration.Seconds() },
+		value:  func(s *RequestSample) float64 { return s.Duration.Seconds() },
 	},
 	{
 		name:   "connect_duration_seconds",
 		help:   "Time until the backend was connected; 0 on a connection that was kept.",
 		bounds: timeBuckets,
-		value:  func(s *Sample) float64 { return s.ConnectDuration.Seconds() },
+		value:  func(s *RequestSample) float64 { return s.ConnectDuration.Seconds() },
 	},
 	{
 		name:   "header_duration_seconds",
 		help:   "Time until the backend had sent the header of its response.",
 		bounds: timeBuckets,
-		value:  func(s *Sample) float64 { return s.HeaderDuration.Seconds() },
+		value:  func(s *RequestSample) float64 { return s.HeaderDuration.Seconds() },
 	},
 	{
 		name:   "response_duration_seconds",
 		help:   "Time until the backend had sent its whole response.",
 		bounds: timeBuckets,
-		value:  func(s *Sample) float64 { return s.ResponseDuration.Seconds() },
+		value:  func(s *RequestSample) float64 { return s.ResponseDuration.Seconds() },
 	},
 	{
 		name:   "request_size",
 		help:   "Bytes of a request, with its header.",
 		bounds: lengthBuckets,
-		value:  func(s *Sample) float64 { return float64(s.BytesReceived) },
+		value:  func(s *RequestSample) float64 { return float64(s.BytesReceived) },
 	},
 	{
 		name:   "response_size",
 		help:   "Bytes of a response, with its header.",
 		bounds: lengthBuckets,
-		value:  func(s *Sample) float64 { return float64(s.BytesSent) },
+		value:  func(s *RequestSample) float64 { return float64(s.BytesSent) },
 	},
 	{
 		name:   "bytes_sent",
 		help:   "The same as response_size, with other buckets.",
 		bounds: bytesSentBuckets,
-		value:  func(s *Sample) float64 { return float64(s.BytesSent) },
+		value:  func(s *RequestSample) float64 { return float64(s.BytesSent) },
 	},
 }
 
@@ -134,8 +134,8 @@ func (r *ClassRegistry) forgetIngress(name model.IngressName) {
 
 // ClassMetrics holds the request and connection metrics of one IngressClass.
 type ClassMetrics struct {
-	Accepted, Closed atomic.Uint64 // connections
-	Requests         atomic.Uint64 // includes requests for hosts that have no series
+	AcceptedConns, ClosedConns atomic.Uint64 // connections
+	Requests                   atomic.Uint64 // includes requests for hosts that have no series
 
 	options        model.ControllerMetrics
 	sourceExists   func(model.ObjectRef) bool
@@ -167,12 +167,13 @@ type requestCounts struct {
 func newClassMetrics(options model.ControllerMetrics, exists func(model.ObjectRef) bool) *ClassMetrics {
 	c := &ClassMetrics{options: options, sourceExists: exists, ingresses: map[model.IngressName]*ingressSeries{}}
 	labels := []string{"namespace", "ingress", "status", "method", "path", "service", "canary"}
-	if !options.NoHosts {
+	if !options.OmitHostLabel {
 		labels = append(labels, "host")
 	}
 
 	describe := func(name, help string) *prometheus.Desc {
-		if slices.Contains(options.Excluded, name) || slices.Contains(options.Excluded, NginxMetricPrefix+name) {
+		if slices.Contains(options.ExcludedMetrics, name) ||
+			slices.Contains(options.ExcludedMetrics, NginxMetricPrefix+name) {
 			return nil
 		}
 		return prometheus.NewDesc(NginxMetricPrefix+name, help, labels, nil)
@@ -189,7 +190,7 @@ func newClassMetrics(options model.ControllerMetrics, exists func(model.ObjectRe
 }
 
 // Observe counts a request that has ended.
-func (c *ClassMetrics) Observe(s *Sample) {
+func (c *ClassMetrics) Observe(s *RequestSample) {
 	c.Requests.Add(1)
 
 	key := labelSet{
@@ -202,13 +203,13 @@ func (c *ClassMetrics) Observe(s *Sample) {
 	}
 	// Limit the number of series. By default, a host that no Ingress names exactly gets none, because clients can make up
 	// any number of hosts.
-	if c.options.NoHosts {
+	if c.options.OmitHostLabel {
 		key.host = ""
-	} else if !s.DefinedHost && !c.options.UndefinedHosts {
+	} else if !s.IsExactHost && !c.options.IncludeUndefinedHosts {
 		return
 	}
 
-	if c.options.StatusClasses {
+	if c.options.GroupByStatusClass {
 		key.status -= key.status % 100 // 404 becomes 400, which is exported as "4xx"
 	}
 	if !slices.Contains(knownMethods, key.method) {
@@ -318,12 +319,12 @@ func (c *ClassMetrics) collectLabelSet(
 	status := strconv.Itoa(key.status)
 	if key.status == otherStatusCode {
 		status = otherLabel
-	} else if c.options.StatusClasses {
+	} else if c.options.GroupByStatusClass {
 		status = status[:1] + "xx"
 	}
 
 	labels := []string{name.Namespace, name.Name, status, key.method, key.path, key.service, key.canary}
-	if !c.options.NoHosts {
+	if !c.options.OmitHostLabel {
 		labels = append(labels, strings.ToValidUTF8(cmp.Or(key.host, "_"), "?"))
 	}
 	if c.requestsDesc != nil {

@@ -10,9 +10,9 @@ import (
 )
 
 func TestClientsCannotAddSeriesWithoutEnd(t *testing.T) {
-	c := newClassMetrics(model.ControllerMetrics{UndefinedHosts: true}, nil)
+	c := newClassMetrics(model.ControllerMetrics{IncludeUndefinedHosts: true}, nil)
 	for n := range 3 * maxLabelSets {
-		c.Observe(&Sample{Status: 404, Method: fmt.Sprint("M", n), Host: fmt.Sprint(n, ".test")})
+		c.Observe(&RequestSample{Status: 404, Method: fmt.Sprint("M", n), Host: fmt.Sprint(n, ".test")})
 	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(prometheus.CollectorFunc(c.Collect))

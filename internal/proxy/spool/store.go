@@ -52,8 +52,8 @@ func New(dir string, limits Limits, log *slog.Logger) *Store {
 	}
 }
 
-// CanEverFit reports whether there can ever be room for a body of this length.
-func (s *Store) CanEverFit(length int64) bool { return length <= s.limits.Disk/2 }
+// FitsDiskLimit reports whether there can ever be room for a body of this length.
+func (s *Store) FitsDiskLimit(length int64) bool { return length <= s.limits.Disk/2 }
 
 // createFile creates an anonymous file, which disappears at the latest when the process exits. It returns nil on
 // failure.

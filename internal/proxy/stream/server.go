@@ -32,12 +32,12 @@ import (
 
 // Config configures a Server. All fields except Sockets are required.
 type Config struct {
-	Netns          netns.NS
-	Sockets        *handover.Set
-	Addrs          []netip.Addr
-	Budget         *connlimit.Budget
-	Dial           func(context.Context, model.ServiceName, model.BackendKey) (net.Conn, error)
-	ConnectTimeout time.Duration // how long a backend may take to accept a connection
+	Netns           netns.NS
+	HandoverSockets *handover.Set
+	Addrs           []netip.Addr
+	Budget          *connlimit.Budget
+	Dial            func(context.Context, model.ServiceName, model.BackendKey) (net.Conn, error)
+	ConnectTimeout  time.Duration // how long a backend may take to accept a connection
 	// TargetPort returns the port to listen on for a stream, or 0 if none is available.
 	TargetPort func(*route.Stream) uint16
 	// Admit reports whether a peer may use the streams of a class. socket is nil for UDP.

@@ -17,7 +17,7 @@ import (
 // listenTCP listens on addr, or takes over the listener with this name from the previous process, and serves its
 // connections in the background.
 func (s *Server) listenTCP(p *port, name, addr string) (io.Closer, error) {
-	l, err := s.cfg.Sockets.Listener(name, func() (net.Listener, error) {
+	l, err := s.cfg.HandoverSockets.Listener(name, func() (net.Listener, error) {
 		return s.cfg.Netns.Listen(s.ctx, "tcp", addr)
 	})
 	if err != nil {
@@ -73,7 +73,7 @@ func (s *Server) forwardTCP(p *port, client net.Conn, peer netip.AddrPort) error
 	}
 
 	// Charge the connection to the shared budget. It needs no extra memory.
-	holder := connlimit.Holder{Client: peer.Addr(), Namespace: stream.Service.Namespace, Host: p.streamName}
+	holder := connlimit.ClaimOwner{Client: peer.Addr(), Namespace: stream.Service.Namespace, Host: p.streamName}
 	claim, ok := s.cfg.Budget.Acquire(holder, 0)
 	if !ok {
 		return connlimit.ErrBudgetExhausted

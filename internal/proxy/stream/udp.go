@@ -59,7 +59,7 @@ type sessionTable struct {
 }
 
 func (s *Server) listenUDP(p *port, name, addr string) (io.Closer, error) {
-	c, err := s.cfg.Sockets.PacketConn(name, func() (net.PacketConn, error) {
+	c, err := s.cfg.HandoverSockets.PacketConn(name, func() (net.PacketConn, error) {
 		return s.cfg.Netns.ListenPacket(s.ctx, "udp", addr)
 	})
 	if err != nil {
@@ -98,7 +98,7 @@ func (u *udpSocket) forwardToBackend(client netip.AddrPort, datagram []byte) err
 		return errClientDenied
 	}
 
-	responses := stream.Class.StreamSettings.Responses
+	responses := stream.Class.StreamSettings.ExpectedUDPResponses
 	s := u.resumeSession(client, responses)
 	if s != nil && s.stream != stream {
 		// The config has changed. End the session if its backend was removed, or a busy client would use it forever.

@@ -116,7 +116,7 @@ func (w *udpWorld) open() int {
 
 func TestASessionEndsWithTheExpectedResponses(t *testing.T) {
 	for _, c := range []struct{ expected, sent, open int }{{1, 1, 0}, {2, 2, 0}, {2, 1, 1}} {
-		w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, Responses: c.expected})
+		w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, ExpectedUDPResponses: c.expected})
 		w.serve("a", c.sent)
 		client, large := w.dial("127.0.0.2", 53), strings.Repeat("x", 60_000)
 		client.Write([]byte(large))
@@ -132,7 +132,7 @@ func TestASessionEndsWithTheExpectedResponses(t *testing.T) {
 }
 
 func TestASessionKeepsItsBackendUntilThatIsGone(t *testing.T) {
-	w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, Responses: 100})
+	w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, ExpectedUDPResponses: 100})
 	w.serve("old", 1)
 	client := w.dial("127.0.0.2", 53)
 	_, first := w.ask(client, "1")
@@ -146,7 +146,7 @@ func TestASessionKeepsItsBackendUntilThatIsGone(t *testing.T) {
 }
 
 func TestAFloodTakesNoSessionOfAnotherPort(t *testing.T) {
-	w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, Responses: 100})
+	w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, ExpectedUDPResponses: 100})
 	w.sessions.maxSessions = 5
 	w.serve("a", 1)
 	quiet := w.dial("127.0.0.2", 54)
@@ -160,7 +160,7 @@ func TestAFloodTakesNoSessionOfAnotherPort(t *testing.T) {
 }
 
 func TestRefusedClientsGetNoSession(t *testing.T) {
-	w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, Responses: 100})
+	w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, ExpectedUDPResponses: 100})
 	w.serve("a", 1)
 	w.dial("127.0.0.9", 53).Write([]byte("refused"))
 	if w.ask(w.dial("127.0.0.2", 53), "admitted"); w.open() != 1 {
@@ -169,7 +169,7 @@ func TestRefusedClientsGetNoSession(t *testing.T) {
 }
 
 func TestSilentSessionsEnd(t *testing.T) {
-	w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, Responses: 100})
+	w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, ExpectedUDPResponses: 100})
 	w.serve("a", 1)
 	client := w.dial("127.0.0.2", 53)
 	w.ask(client, "1")

@@ -23,7 +23,7 @@ var ErrNoBackend = errors.New("no backend is ready")
 // Call tracks one request while it is sent to the backends of a pool, including retries. The request counts as in
 // flight at its Endpoint until End is called.
 type Call struct {
-	Preference
+	EndpointPreference
 	RetryPolicy
 	Downstream Downstream
 	Route      *model.ObjectRef // the Ingress or route, for failure reports; may be nil
@@ -50,7 +50,7 @@ func (c *Call) RoundTrip(ctx context.Context, p *Pool, req *message.Request, res
 // StreamOptions configures a backend connection that carries a client's raw TCP stream.
 type StreamOptions struct {
 	TLSTerminated bool          // the proxy terminated the client's TLS, so it re-encrypts if the pool uses TLS
-	Postgres      bool          // the backend expects PostgreSQL's SSLRequest before TLS
+	IsPostgres    bool          // the backend expects PostgreSQL's SSLRequest before TLS
 	IdleTimeout   time.Duration // how long both sides may send nothing; 0 means no limit
 }
 

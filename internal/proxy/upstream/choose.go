@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Preference controls which backend is chosen for a request. The zero value allows any backend.
-type Preference struct {
+// EndpointPreference controls which backend is chosen for a request. The zero value allows any backend.
+type EndpointPreference struct {
 	EndpointID  string // the Endpoint.ID from the client's session affinity cookie
 	UseHashKey  bool   // send requests with the same HashKey to the same backend
 	HashKey     string
@@ -19,7 +19,7 @@ type Preference struct {
 
 // chooseEndpoint selects the endpoint for the next attempt. It considers the client's NTLM login first, then session
 // affinity, then the hash key, and finally the load. It returns nil if every endpoint has been tried.
-func (p *Preference) chooseEndpoint(endpoints, tried []*Endpoint) *Endpoint {
+func (p *EndpointPreference) chooseEndpoint(endpoints, tried []*Endpoint) *Endpoint {
 	if e := p.loginEndpoint; e != nil && slices.Contains(endpoints, e) && !slices.Contains(tried, e) {
 		return e
 	}

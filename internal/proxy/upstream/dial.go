@@ -149,7 +149,7 @@ func (d *Dialer) dialStream(
 	}
 
 	// A PostgreSQL backend expects an SSLRequest before any TLS handshake, whether that is the client's or the proxy's.
-	sendSSLRequest := opts.Postgres && (!opts.TLSTerminated || u.Protocol.UsesTLS())
+	sendSSLRequest := opts.IsPostgres && (!opts.TLSTerminated || u.Protocol.UsesTLS())
 	if err == nil && sendSSLRequest {
 		if err := d.requestPostgresTLS(ctx, conn, u); err != nil {
 			// Do not return a DialError, which would mark a healthy backend as failing at any client's request.

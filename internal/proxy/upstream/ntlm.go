@@ -72,7 +72,7 @@ type ntlmLoginTable struct {
 // findLoginEndpoint returns the endpoint of p at which the client has authenticated, or nil if there is none.
 func (t *ntlmLoginTable) findLoginEndpoint(client Downstream, p *Pool) *Endpoint {
 	// Skip the lock in the usual case: a connection without an OnClose callback has no logins.
-	if client.Request == nil || !client.Request.Conn.HasOnClose() {
+	if client.Request == nil || !client.Request.Conn.HasCloseCallback() {
 		return nil
 	}
 

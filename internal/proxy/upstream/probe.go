@@ -87,7 +87,7 @@ func (e *Endpoint) markHealthy() {
 }
 
 // chooseReachable is like chooseEndpoint, but returns an ejected endpoint only if no other one is left.
-func (p *Preference) chooseReachable(endpoints, tried []*Endpoint) *Endpoint {
+func (p *EndpointPreference) chooseReachable(endpoints, tried []*Endpoint) *Endpoint {
 	e := p.chooseEndpoint(endpoints, tried)
 	if e == nil || !e.isEjected() {
 		return e

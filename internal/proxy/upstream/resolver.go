@@ -55,10 +55,10 @@ func (r *Resolver) resolveBackends(
 	}
 	namespaceHasHost := !resolution.IsService &&
 		plan.ClassView(target.Class).HasHost(target.Namespace, table.NormalizeHost(target.Host))
-	if localAddr.IsValid() && (target.IsRequestHost || namespaceHasHost) {
+	if localAddr.IsValid() && (target.HostIsFromRequest || namespaceHasHost) {
 		return []backendKey{{Addr: localAddr}}, nil
 	}
-	if target.IsRequestHost && !namespaceHasHost {
+	if target.HostIsFromRequest && !namespaceHasHost {
 		// The proxy's listener is closed, as during a shutdown. Do not fall back to DNS: the name comes from the client,
 		// which could then choose the server.
 		return nil, fmt.Errorf("connect to %s: %w", target.ExternalAddr, errNoAddress)

@@ -90,7 +90,7 @@ func (c *Call) roundTripAsNginx(ctx context.Context, p *Pool, req *message.Reque
 
 		if err != nil {
 			timedOut := IsTimeout(err)
-			policyAllows := (timedOut && !policy.NoTimeouts) || (!timedOut && !policy.NoErrors)
+			policyAllows := (timedOut && !policy.NoRetryOnTimeout) || (!timedOut && !policy.NoRetryOnError)
 			return policyAllows && (replayable || isDialError(err)), err
 		}
 		if replayable && slices.Contains(policy.Codes, res.Status) {

@@ -11,8 +11,8 @@ type Server struct {
 	URL string // without a path, such as "https://example.com"
 	// Namespace and Class are those of the Ingress that refers to the server. They are needed to recognize a URL that this
 	// proxy serves itself. If Namespace is empty, no such check is made.
-	Namespace, Class string
-	IsRequestHost    bool // the URL's host comes from the client's request
+	Namespace, Class  string
+	HostIsFromRequest bool // the URL's host comes from the client's request
 	// VerifyTLS requires a valid certificate from servers outside the cluster. Servers inside it are exempt, because they
 	// rarely have a publicly trusted certificate.
 	VerifyTLS bool

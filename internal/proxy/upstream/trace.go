@@ -28,10 +28,10 @@ type Trace struct {
 // Attempt records one request to one backend. Its durations are measured from StartTime, and are NotReached for steps
 // that did not happen.
 type Attempt struct {
-	Addr      netip.AddrPort
-	Status    int   // the response status; 502 or 504 without a response, 0 if the client went away
-	Length    int64 // the size of the response body; may be message.UnknownLength
-	StartTime time.Time
+	Addr       netip.AddrPort
+	Status     int   // the response status; 502 or 504 without a response, 0 if the client went away
+	BodyLength int64 // the size of the response body; may be message.UnknownLength
+	StartTime  time.Time
 
 	ConnectDuration time.Duration // 0 on a reused connection
 	HeaderDuration  time.Duration
@@ -71,7 +71,7 @@ func (t *Trace) recordAttempt(e *Endpoint, send func(*Endpoint) (bool, error)) (
 	} else if last := &t.Attempts[n-1]; last.TotalDuration == NotReached {
 		// The previous attempt succeeded, so this one fetches an error page to replace its response.
 		last.TotalDuration = attempt.StartTime.Sub(last.StartTime)
-		last.Length = 0
+		last.BodyLength = 0
 	}
 
 	retry, err = send(e)
@@ -89,7 +89,7 @@ func (t *Trace) recordAttempt(e *Endpoint, send func(*Endpoint) (bool, error)) (
 		attempt.TotalDuration = time.Since(attempt.StartTime)
 	} else {
 		attempt.Status = t.Response.Status
-		attempt.Length = t.Response.Body.Length
+		attempt.BodyLength = t.Response.Body.Length
 		attempt.HeaderDuration = time.Since(attempt.StartTime)
 		if t.KeepHeader {
 			t.Header = t.Response.Header.Clone()

@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// SlowPathDelay is how long a goroutine blocks before it prepares for a long wait, for example by watching for a client
-// disconnect. Most waits end sooner and so avoid that cost.
-const SlowPathDelay = 100 * time.Millisecond
+// LongWaitThreshold is how long a goroutine blocks before it prepares for a long wait, for example by watching for a
+// client disconnect. Most waits end sooner and so avoid that cost.
+const LongWaitThreshold = 100 * time.Millisecond
 
 // BackendConn is a connection to a backend. Its reads time out when nothing has been read or written for ReadTimeout.
 type BackendConn struct {
@@ -62,7 +62,7 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 		// Wake up for the earliest of the read timeout, the liveness check, and the time to start watching the context.
 		wakeAt := min(timeoutAt, peer.nextCheckAt)
 		if b.ctxToWatch != nil {
-			watchAt := time.Duration(b.lastActiveAt.Load()) + SlowPathDelay
+			watchAt := time.Duration(b.lastActiveAt.Load()) + LongWaitThreshold
 			if watchAt > now {
 				wakeAt = min(wakeAt, watchAt)
 			} else {
@@ -72,7 +72,7 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 
 		// Setting a deadline is expensive, so keep the old one unless it is after wakeAt or about to expire. A deadline that
 		// is too early does no harm: the loop just reads again.
-		if b.readDeadlineAt < now+SlowPathDelay/2 || b.readDeadlineAt > wakeAt {
+		if b.readDeadlineAt < now+LongWaitThreshold/2 || b.readDeadlineAt > wakeAt {
 			if err := b.SetReadDeadline(b.createdAt.Add(wakeAt)); err != nil {
 				return 0, err
 			}
@@ -142,8 +142,8 @@ func (b *BackendConn) ResumeReadTimeout() {
 }
 
 // WatchContext closes the connection if ctx ends before UnwatchContext is called. To save work on fast requests, it
-// starts watching only once a Read has waited SlowPathDelay since the last write. A ctx with a deadline is watched at
-// once.
+// starts watching only once a Read has waited LongWaitThreshold since the last write. A ctx with a deadline is watched
+// at once.
 //
 // Only the reading goroutine may call WatchContext and UnwatchContext.
 func (b *BackendConn) WatchContext(ctx context.Context) {

@@ -121,7 +121,7 @@ func TestTheEndOfARequestClosesItsConnectionUntilRelease(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		if b.WatchContext(ctx); released {
 			b.UnwatchContext()
-			time.AfterFunc(2*SlowPathDelay, func() { theirs.Write([]byte("x")) })
+			time.AfterFunc(2*LongWaitThreshold, func() { theirs.Write([]byte("x")) })
 		}
 		cancel()
 		_, err := b.Read(make([]byte, 1))

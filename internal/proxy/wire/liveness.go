@@ -37,8 +37,8 @@ func (l *livenessCheck) isPeerDead(b *BackendConn, now time.Duration) bool {
 	return wasSuspect && l.lastCheckFailed
 }
 
-// Stalled reports whether a segment and its first retransmission both went unacknowledged.
-func (b *BackendConn) Stalled() bool { return b.tcpInfo().Retransmits > 1 }
+// IsStalled reports whether a segment and its first retransmission both went unacknowledged.
+func (b *BackendConn) IsStalled() bool { return b.tcpInfo().Retransmits > 1 }
 
 // tcpInfo returns the socket's TCP_INFO, or zero values on error.
 func (b *BackendConn) tcpInfo() *unix.TCPInfo {

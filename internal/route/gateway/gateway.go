@@ -112,7 +112,7 @@ func (c *Compiled) collectRoutes(gw *model.Gateway, routes map[model.ObjectRef]s
 			for _, rule := range host.Rules.All() {
 				routes[rule.Source] = struct{}{}
 			}
-			for _, rule := range host.Streams {
+			for _, rule := range host.TLSStreamRules {
 				routes[rule.Source] = struct{}{}
 			}
 		}
@@ -154,12 +154,12 @@ func (c *Compiled) addGateway(gw *model.Gateway) {
 
 		key := portKey{gateway: gw.Ref.ObjectName, number: spec.Number}
 		port := &table.Port{
-			Number:     spec.TargetPort,
-			Owner:      key.gateway,
-			PublicPort: spec.Number,
-			Controller: gw.Parameters,
-			HTTP3:      spec.HTTP3,
-			TLS:        true, // addListener overwrites this; only TLS ports can exist without a valid listener
+			Number:      spec.TargetPort,
+			Gateway:     key.gateway,
+			PublicPort:  spec.Number,
+			ProxyConfig: gw.Parameters,
+			HTTP3:       spec.HTTP3,
+			TLS:         true, // addListener overwrites this; only TLS ports can exist without a valid listener
 		}
 
 		// Add the valid listeners first. Then let the invalid ones reserve the hostnames that are still free.

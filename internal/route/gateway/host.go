@@ -83,7 +83,7 @@ func (c *Compiled) applyHostEdit(key hostKey, edit *hostEdit, changes *Changes) 
 
 	var kept []*table.Rule
 	if old := hosts.Get(pattern); old != nil {
-		for _, rule := range slices.Concat(old.Rules.All(), old.Streams) {
+		for _, rule := range slices.Concat(old.Rules.All(), old.TLSStreamRules) {
 			if edit.removedRoutes[rule.Source] {
 				changes.Removed = append(changes.Removed, rule)
 			} else {
@@ -112,7 +112,7 @@ func newHost(pattern table.HostPattern, rules []*table.Rule) *table.Host {
 	host := &table.Host{HostPattern: pattern, FallThrough: true}
 	if rules[0].Passthrough { // a listener never mixes TLSRoutes with other routes
 		host.Passthrough = rules[0]
-		host.Streams = rules
+		host.TLSStreamRules = rules
 	} else {
 		host.Rules = table.NewRules(rules...)
 	}

@@ -93,12 +93,12 @@ func compileBackends(source model.ObjectRef, specs []model.RouteBackend, default
 }
 
 // compileMirrors converts the mirrors of a rule. It omits those with an invalid backend, as the Gateway API requires.
-func compileMirrors(specs []model.RouteMirror, defaults model.Upstream) []table.Mirror {
-	var mirrors []table.Mirror
+func compileMirrors(specs []model.RouteMirror, defaults model.Upstream) []table.RequestMirror {
+	var mirrors []table.RequestMirror
 	for _, spec := range specs {
 		if spec.Backend.Problem == nil {
 			pool := backendPool(spec.Backend, defaults)
-			mirrors = append(mirrors, table.Mirror{Pool: pool, Weight: spec.Weight, Total: spec.Total})
+			mirrors = append(mirrors, table.RequestMirror{Pool: pool, Weight: spec.Weight, Total: spec.WeightTotal})
 		}
 	}
 	return mirrors

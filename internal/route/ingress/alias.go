@@ -17,7 +17,7 @@ func findAliasOwner(key string, ingresses []*model.Ingress) *model.Ingress {
 			if hostKey(rule.Host) != key {
 				continue
 			}
-			if !rule.Alias || rule.RedirectTo != "" {
+			if !rule.IsAlias || rule.RedirectTo != "" {
 				return nil
 			}
 			if owner == nil || isServerNameBefore(ing.AliasedHost(), owner.AliasedHost()) {
@@ -35,7 +35,7 @@ func isServerNameBefore(a, b string) bool { return a != b && model.CompareServer
 func aliasKeys(ing *model.Ingress, key string) []string {
 	var keys []string
 	for _, rule := range ing.Rules {
-		if rule.Alias && rule.RedirectTo == "" {
+		if rule.IsAlias && rule.RedirectTo == "" {
 			keys = append(keys, hostKey(rule.Host))
 		}
 	}

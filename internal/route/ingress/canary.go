@@ -167,7 +167,7 @@ func (h *hostBuilder) addCanaryPath(canary *model.Ingress, path model.IngressPat
 		response := main.Policy.StaticResponse
 		finding := model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because Ingress %s "+
 			"answers them with status %d, without a backend", path.Path, h.describeHost(), mainName, response.Status)
-		h.addFinding(canary.Name, finding.SharedIf(!response.AfterAccessControl))
+		h.addFinding(canary.Name, finding.AlsoInReplacedIf(!response.AfterAccessControl))
 	default:
 		h.splitWithCanary(main, canary, pool)
 		h.recordCanary(canary, CanaryPath{IngressPath: path, MainIngress: mainName})
@@ -178,13 +178,13 @@ func (h *hostBuilder) addCanaryPath(canary *model.Ingress, path model.IngressPat
 // reportIgnoredAnnotations adds a finding for the annotations that have no effect on a canary. It omits annotations
 // that have the same value on the main Ingress, because Flagger copies all of them.
 func (h *hostBuilder) reportIgnoredAnnotations(canary, main *model.Ingress) {
-	if canary.Raw == nil || main.Raw == nil {
+	if canary.Unparsed == nil || main.Unparsed == nil {
 		return
 	}
 
 	var differing []string
 	for _, key := range canary.Canary.IgnoredAnnotations {
-		if canary.Raw.Annotations[key] != main.Raw.Annotations[key] {
+		if canary.Unparsed.Annotations[key] != main.Unparsed.Annotations[key] {
 			differing = append(differing, key)
 		}
 	}
@@ -231,7 +231,7 @@ func (s *ruleSet) splitWithCanary(main *ruleBuilder, canary *model.Ingress, pool
 	mainPool := main.FirstPool()
 	if config.IgnoreAffinity && main.Policy.Affinity != nil {
 		affinity := *main.Policy.Affinity
-		affinity.IgnoreInCanary = true
+		affinity.NoCookieForCanary = true
 		main.editPolicy(func(p *model.RoutePolicy) { p.Affinity = &affinity })
 	}
 
@@ -244,7 +244,7 @@ func (s *ruleSet) splitWithCanary(main *ruleBuilder, canary *model.Ingress, pool
 		pool.Upstream.UseClusterIP = true
 	}
 
-	total := max(config.Total, 1)
+	total := max(config.WeightTotal, 1)
 	// backends returns the main backend and the canary, which falls back to the main pool if it has no ready endpoint.
 	backends := func(canaryWeight int) []table.Backend {
 		return []table.Backend{

@@ -19,10 +19,10 @@ func (h *hostBuilder) addCertificate(ing *model.Ingress) {
 	}
 
 	tls := &table.TLSEntry{
-		Certificate: entry.Certificate,
-		Source:      Ref(ing.Name),
-		Shared:      ing.SharesHosts,
-		AnyHost:     hasRulesForHost(ing, ""),
+		Certificate:            entry.Certificate,
+		Source:                 Ref(ing.Name),
+		AppliesToAllNamespaces: ing.SharesHosts,
+		HasCatchAllRules:       hasRulesForHost(ing, ""),
 	}
 	if entry.Secret != "" {
 		tls.Secret = ing.Name.Namespace + "/" + entry.Secret

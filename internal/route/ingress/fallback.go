@@ -112,7 +112,7 @@ func classDefaultBackendRule(class *model.ProxyConfig) *table.Rule {
 
 	return withClassSnippets(table.Rule{
 		IsDefault:        true,
-		Controller:       class,
+		ProxyConfig:      class,
 		HeaderDenyRules:  class.BlockedHeaders,
 		HSTS:             class.Headers.HSTS,
 		Policy:           policy,

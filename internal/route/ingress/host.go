@@ -69,7 +69,7 @@ func (h *hostBuilder) build() *table.Host {
 		OtherNamespacesTLS: h.otherNamespacesCertificates,
 	}
 	if h.notFoundRule != nil {
-		host.Unmatched = h.notFoundRule.build(h.hostname)
+		host.NotFoundRule = h.notFoundRule.build(h.hostname)
 	}
 
 	var ordered []*table.Rule
@@ -159,19 +159,19 @@ func (h *hostBuilder) collectRules(ingresses []*model.Ingress) []ingressRule {
 		for _, rule := range ing.Rules {
 			if hostKey(rule.Host) == h.key {
 				rules = append(rules, ingressRule{ingress: ing, IngressRule: rule})
-				namedDirectly = namedDirectly || !rule.Alias
+				namedDirectly = namedDirectly || !rule.IsAlias
 			}
 		}
 	}
 
 	return slices.DeleteFunc(rules, func(rule ingressRule) bool {
 		// An alias with RedirectTo is a "www." redirect. Without it, the rule comes from server-alias.
-		if rule.Alias && rule.RedirectTo == "" {
+		if rule.IsAlias && rule.RedirectTo == "" {
 			h.addFinding(rule.ingress.Name, model.HostTaken.Findingf(
 				"the alias %s has no effect, because another Ingress has rules for this host", h.hostname))
 			return true
 		}
-		return rule.Alias && namedDirectly
+		return rule.IsAlias && namedDirectly
 	})
 }
 
@@ -210,7 +210,7 @@ func (h *hostBuilder) addPath(ing *model.Ingress, path model.IngressPath, useReg
 	// only a few expressions.
 	if useRegex && r.Regexp == nil {
 		h.backtrackingRegexCount++
-		withinLimit := h.backtrackingRegexCount <= pcre.MaxBacktracking
+		withinLimit := h.backtrackingRegexCount <= pcre.MaxBacktrackingExpressions
 		problem = r.setBacktrackingRegex(withinLimit)
 	}
 
@@ -260,7 +260,7 @@ func hasRulesForHost(ing *model.Ingress, key string) bool {
 
 // namesHostDirectly reports whether an Ingress has a rule for the host with this key, not counting aliases.
 func namesHostDirectly(ing *model.Ingress, key string) bool {
-	return slices.ContainsFunc(ing.Rules, func(r model.IngressRule) bool { return !r.Alias && hostKey(r.Host) == key })
+	return slices.ContainsFunc(ing.Rules, func(r model.IngressRule) bool { return !r.IsAlias && hostKey(r.Host) == key })
 }
 
 // addResponseForUnmatchedPaths lets the redirect or snippet of the host's oldest Ingress answer the paths that match no

@@ -247,11 +247,11 @@ func (c *Compiled) AddPorts(
 	var listeners table.HostMap[*table.Listener]
 	listeners = listeners.With(table.HostPattern{}, &table.Listener{Certificate: defaultCertificate, Hosts: c.hosts})
 	httpPort := table.Port{
-		Number:     HTTPPort,
-		Listeners:  listeners,
-		Controller: class,
-		Fallback:   classDefaultBackendRule(class),
-		HealthRule: healthRule(healthClass),
+		Number:      HTTPPort,
+		Listeners:   listeners,
+		ProxyConfig: class,
+		Fallback:    classDefaultBackendRule(class),
+		HealthRule:  healthRule(healthClass),
 	}
 
 	httpsPort := httpPort

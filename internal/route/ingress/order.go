@@ -74,7 +74,7 @@ func (s *ruleSet) allRules() []*ruleBuilder {
 // because they would slow down planning.
 func (s *ruleSet) lookupPath(path string) *ruleBuilder {
 	for _, r := range s.sortedPaths() {
-		if r.Backtracking == nil && r.Matches(path, table.DefaultVariables) {
+		if r.BacktrackingRegexp == nil && r.Matches(path, table.DefaultVariables) {
 			return r
 		}
 	}

@@ -53,7 +53,7 @@ func (h *hostBuilder) addOtherNamespaceCertificate(ing *model.Ingress) {
 func findHostOwner(key string, ingresses []*model.Ingress) *model.Ingress {
 	// First look for an Ingress with a rule for the host, then for one that has the host as an alias.
 	for _, alias := range []bool{false, true} {
-		namesHost := func(r model.IngressRule) bool { return r.Alias == alias && hostKey(r.Host) == key }
+		namesHost := func(r model.IngressRule) bool { return r.IsAlias == alias && hostKey(r.Host) == key }
 		for _, ing := range ingresses {
 			if isCanary(ing) {
 				continue

@@ -91,7 +91,7 @@ func buildPartitionedHost(partitions []*hostBuilder) *table.Host {
 	var rules []*table.Rule
 	for _, h := range partitions {
 		partition := h.build()
-		host.Partitions = append(host.Partitions, partition)
+		host.NamespacePartitions = append(host.NamespacePartitions, partition)
 		host.TLS = host.TLS.Append(partition.TLS)
 		rules = append(rules, partition.Rules.All()...)
 	}
@@ -203,7 +203,7 @@ func (r *ruleBuilder) partitionRank(seniority uint16) table.Rank {
 // host, minato applies these within one namespace, whereas ingress-nginx applies them to all.
 func (h *hostBuilder) reportPerNamespaceSettings(ingresses []*model.Ingress) {
 	for _, ing := range ingresses {
-		if ing.TakenOver && (ing.Protection().CoversHosts || ing.Server != model.ServerSettings{}) {
+		if ing.TakenOver && (ing.Protection().CoversWholeHosts || ing.ServerSettings != model.ServerSettings{}) {
 			h.addFinding(ing.Name, model.SettingIgnored.Findingf("unlike in ingress-nginx, its server-snippet and its "+
 				"settings for TLS do not count for the rules without a host of other namespaces; give the rules a host, or "+
 				"set --share-hosts"))

@@ -35,8 +35,8 @@ func FailClosedFinding(p model.UnsupportedProtection, passthrough bool) model.Fi
 	var fix string
 	if len(p.Annotations) > 0 {
 		var origin string
-		if p.From != nil {
-			origin = " of Ingress " + p.From.String()
+		if p.SourceIngress != nil {
+			origin = " of Ingress " + p.SourceIngress.String()
 		}
 		reasons = append(reasons, fmt.Sprintf("minato cannot give the protection that these annotations%s ask for: %s",
 			origin, strings.Join(p.Annotations, ", ")))
@@ -82,7 +82,7 @@ func (h *hostBuilder) reportShadowedPaths() {
 
 	paths := h.sortedPaths()
 	for i, protected := range paths {
-		if !protected.RestrictsAccess() || protected.Backtracking != nil {
+		if !protected.RestrictsAccess() || protected.BacktrackingRegexp != nil {
 			continue
 		}
 

@@ -54,7 +54,7 @@ func (r *Report) addProtectionFinding(ing *model.Ingress) {
 	switch {
 	// Unsupported protection always makes a main Ingress fail closed. A canary fails closed only if the protection applies
 	// to the whole host.
-	case !isCanary(ing) || failsWholeHostClosed(ing) || ing.Server.VerifiesBackends:
+	case !isCanary(ing) || failsWholeHostClosed(ing) || ing.ServerSettings.VerifiesBackends:
 		const passthrough = false
 		r.Findings.Add(model.Closed.Findingf("%s", FailClosedFinding(protection, passthrough).String()))
 	case ing.Canary.Forbidden:
@@ -65,8 +65,9 @@ func (r *Report) addProtectionFinding(ing *model.Ingress) {
 	}
 }
 
-// HostRejections returns one explanation for each Ingress that may not use host, because another namespace owns it.
-func (c *Compiled) HostRejections(host *table.Host) []string {
+// DescribeRejectedIngresses returns one explanation for each Ingress that may not use host, because another namespace
+// owns it.
+func (c *Compiled) DescribeRejectedIngresses(host *table.Host) []string {
 	var reasons []string
 	report, _ := c.reportsByHost.Get(hostKey(host.Name))
 	for _, name := range report.rejectedIngresses {

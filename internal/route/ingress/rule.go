@@ -114,14 +114,14 @@ func (r *ruleBuilder) setBacktrackingRegex(withinLimit bool) (problem string) {
 	r.Regexp = literalPrefixRegexp(r.OriginalPath)
 	if withinLimit {
 		if expr, err := pcre.Compile("(?i)^" + r.Path); err == nil {
-			r.Backtracking = expr
+			r.BacktrackingRegexp = expr
 			return ""
 		}
 	}
 
 	if !r.isProtected() {
 		return fmt.Sprintf("it is not a regular expression that minato supports, or the host has more than %d with "+
-			"look-ahead or back references", pcre.MaxBacktracking)
+			"look-ahead or back references", pcre.MaxBacktrackingExpressions)
 	}
 
 	// The expression cannot be evaluated. Reject all requests for its literal prefix, so that none bypasses access
@@ -182,7 +182,7 @@ func (r *ruleBuilder) build(host string) *table.Rule {
 
 	if config := r.ingress.ProxyConfig(); config != nil {
 		rule.HeaderDenyRules = config.BlockedHeaders
-		rule.Controller = config
+		rule.ProxyConfig = config
 	}
 	return &rule
 }

@@ -14,7 +14,7 @@ import (
 // for host-wide protection that minato cannot provide. For a canary, only client certificates count, because
 // ingress-nginx ignores a canary's snippets.
 func failsWholeHostClosed(ing *model.Ingress) bool {
-	return ing.Protection().CoversHosts && (!isCanary(ing) || ing.Server.ClientCertificates)
+	return ing.Protection().CoversWholeHosts && (!isCanary(ing) || ing.ServerSettings.RequiresClientCertificate)
 }
 
 // failHostClosedIfNeeded makes all rules of the host fail closed if ing asks for host-wide protection that minato
@@ -22,7 +22,7 @@ func failsWholeHostClosed(ing *model.Ingress) bool {
 // unsupported, only the rules with TLS backends fail closed.
 func (h *hostBuilder) failHostClosedIfNeeded(ing *model.Ingress) {
 	wholeHost := failsWholeHostClosed(ing)
-	if !wholeHost && !ing.Server.VerifiesBackends {
+	if !wholeHost && !ing.ServerSettings.VerifiesBackends {
 		return
 	}
 
@@ -33,9 +33,9 @@ func (h *hostBuilder) failHostClosedIfNeeded(ing *model.Ingress) {
 		usesBackendTLS := r.FirstPool().Upstream.Protocol.UsesTLS() && !r.Passthrough
 		if !r.FailsClosed() && (wholeHost || usesBackendTLS) {
 			r.failClosed(model.UnsupportedProtection{
-				Annotations: ing.Protection().Annotations,
-				CoversHosts: wholeHost,
-				From:        &ing.Name,
+				Annotations:      ing.Protection().Annotations,
+				CoversWholeHosts: wholeHost,
+				SourceIngress:    &ing.Name,
 			})
 		}
 	}
@@ -63,7 +63,7 @@ func (h *hostBuilder) addAppRoot(rules []ingressRule) {
 	appRoot := ing.Policy().AppRoot
 	setAppRoot := func(p *model.RoutePolicy) { p.AppRoot = appRoot }
 	for _, r := range h.paths {
-		if r.Backtracking != nil { // lookupPath skips backtracking regexes, but they may match "/"
+		if r.BacktrackingRegexp != nil { // lookupPath skips backtracking regexes, but they may match "/"
 			r.editPolicy(setAppRoot)
 		}
 	}

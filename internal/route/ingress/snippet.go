@@ -44,7 +44,7 @@ func (h *hostBuilder) addSnippets(rules []ingressRule) {
 
 	var oldest *model.Ingress
 	for _, rule := range rules {
-		if rule.ingress.Server.Snippet != nil {
+		if rule.ingress.ServerSettings.Snippet != nil {
 			oldest = rule.ingress
 			break
 		}
@@ -80,7 +80,7 @@ func (h *hostBuilder) addSnippets(rules []ingressRule) {
 	// h.serverBlock runs the snippets for paths that match no rule. Leave it nil if the whole host fails closed.
 	failsHostClosed := func(rule ingressRule) bool {
 		protection := rule.ingress.Protection()
-		return protection.CoversHosts || len(protection.ConfigMapReasons) > 0
+		return protection.CoversWholeHosts || len(protection.ConfigMapReasons) > 0
 	}
 	if len(rules) > 0 && !slices.ContainsFunc(rules, failsHostClosed) {
 		h.serverBlock = serverBlockFor(cmp.Or(oldest, rules[0].ingress))
@@ -92,8 +92,8 @@ func (h *hostBuilder) addSnippets(rules []ingressRule) {
 // own server-snippet is ignored. oldest is the host's oldest Ingress with a server-snippet, or nil.
 func (h *hostBuilder) chooseServerSnippets(ing, oldest *model.Ingress) serverBlockKey {
 	key := serverBlockKey{oldestIngress: oldest, class: ing.TakenOverConfig}
-	snippet := ing.Server.Snippet
-	if snippet == nil || (oldest != nil && snippet.Raw == oldest.Server.Snippet.Raw) {
+	snippet := ing.ServerSettings.Snippet
+	if snippet == nil || (oldest != nil && snippet.Raw == oldest.ServerSettings.Snippet.Raw) {
 		return key
 	}
 
@@ -113,8 +113,8 @@ func (h *hostBuilder) newServerBlock(key serverBlockKey, ing *model.Ingress) *ta
 	var merged *model.Snippet
 	for _, source := range []*model.Ingress{key.oldestIngress, key.ownIngress} {
 		if source != nil {
-			h.reportFailClosedSnippet(source, source.Server.Snippet)
-			merged = merged.Merge(source.Server.Snippet)
+			h.reportFailClosedSnippet(source, source.ServerSettings.Snippet)
+			merged = merged.Merge(source.ServerSettings.Snippet)
 		}
 	}
 
@@ -139,8 +139,8 @@ func (h *hostBuilder) newServerBlock(key serverBlockKey, ing *model.Ingress) *ta
 // withClassSnippets returns a copy of rule with the snippets from its class's ConfigMap applied. It is for rules
 // outside any host, such as the class's default backend.
 func withClassSnippets(rule table.Rule) *table.Rule {
-	placeholder := &model.Ingress{TakenOver: true, TakenOverConfig: rule.Controller}
-	serverBlock := newHostBuilder("").newServerBlock(serverBlockKey{class: rule.Controller}, placeholder)
+	placeholder := &model.Ingress{TakenOver: true, TakenOverConfig: rule.ProxyConfig}
+	serverBlock := newHostBuilder("").newServerBlock(serverBlockKey{class: rule.ProxyConfig}, placeholder)
 
 	r := &ruleBuilder{Rule: rule, ingress: placeholder}
 	r.inheritServerBlock(serverBlock)

@@ -163,7 +163,7 @@ func (h *hostBuilder) failRulesClosed(ing *model.Ingress, reason string, affecte
 
 		protection := model.UnsupportedProtection{Annotations: []string{"auth-tls-secret (" + reason + ")"}}
 		if r.ingress != ing {
-			protection.From = &ing.Name
+			protection.SourceIngress = &ing.Name
 		}
 		r.failClosed(protection)
 	}

@@ -23,8 +23,8 @@ type Backend struct {
 	Policy   *model.RoutePolicy // per-backend filters, applied after the rule's filters; may be nil
 }
 
-// Mirror sends a copy of some requests to another pool: Weight out of every Total.
-type Mirror struct {
+// RequestMirror sends a copy of some requests to another pool: Weight out of every Total.
+type RequestMirror struct {
 	Pool          PoolName
 	Weight, Total int
 }
@@ -112,32 +112,32 @@ func sameBackend(a, b Backend) bool {
 	return a == b
 }
 
-// PoolUse is a reference to a pool, together with the object that contains the reference.
-type PoolUse struct {
+// PoolReference is a reference to a pool, together with the object that contains the reference.
+type PoolReference struct {
 	Pool   PoolName
 	Source ObjectRef
 }
 
 // Pools returns all pools that the rule needs. A pool may appear more than once.
-func (r *Rule) Pools() []PoolUse {
-	var uses []PoolUse
+func (r *Rule) Pools() []PoolReference {
+	var uses []PoolReference
 	for _, b := range r.Backends {
 		if b.ErrorStatus == 0 {
-			uses = append(uses, PoolUse{Pool: b.Pool, Source: b.Source})
+			uses = append(uses, PoolReference{Pool: b.Pool, Source: b.Source})
 		}
 		if b.Fallback != nil {
-			uses = append(uses, PoolUse{Pool: *b.Fallback, Source: r.Source})
+			uses = append(uses, PoolReference{Pool: *b.Fallback, Source: r.Source})
 		}
 	}
 
 	for _, m := range r.Mirrors {
-		uses = append(uses, PoolUse{Pool: m.Pool, Source: r.Source})
+		uses = append(uses, PoolReference{Pool: m.Pool, Source: r.Source})
 	}
 	if r.AuthPool != nil {
-		uses = append(uses, PoolUse{Pool: *r.AuthPool, Source: r.Source})
+		uses = append(uses, PoolReference{Pool: *r.AuthPool, Source: r.Source})
 	}
 	if r.ErrorPool != nil {
-		uses = append(uses, PoolUse{Pool: *r.ErrorPool, Source: r.Source})
+		uses = append(uses, PoolReference{Pool: *r.ErrorPool, Source: r.Source})
 	}
 
 	uses = append(uses, r.proxyPassPools()...)

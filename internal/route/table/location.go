@@ -42,7 +42,7 @@ func findDestination(locations []model.SnippetLocation, rule *Rule, path string)
 	// Remember the longest prefix. If it has the "^~" modifier, regular expressions are not tried.
 	if longest != nil && locationOutranksRule(longest, rule) {
 		best = destination{location: longest}
-		if longest.NoRegex {
+		if longest.SkipsRegexLocations {
 			return best, nil
 		}
 	}
@@ -52,7 +52,7 @@ func findDestination(locations []model.SnippetLocation, rule *Rule, path string)
 	ruleIsRegex := rule != nil && rule.Type == model.PathRegex
 	for i := range locations {
 		loc := &locations[i]
-		if loc.Type != model.PathRegex || (loc.AfterRulePaths && ruleIsRegex) {
+		if loc.Type != model.PathRegex || (loc.AfterIngressRegexes && ruleIsRegex) {
 			continue
 		}
 		groups, err := loc.Pattern.Groups(path)

@@ -35,9 +35,9 @@ type Result struct {
 	Misdirected bool
 	// SnippetRule is the rule whose nginx snippets ran for the request, or nil if none ran. If it is set, the result may
 	// depend on that rule's ProxyConfig and on the client certificate.
-	SnippetRule *Rule
-	Unmatched   *Rule          // checks to run before the 404 if Rule is nil
-	TLSSettings *model.HostTLS // the host's TLS requirements, which apply even if Rule is nil; may be nil
+	SnippetRule  *Rule
+	NotFoundRule *Rule          // checks to run before the 404 if Rule is nil
+	TLSSettings  *model.HostTLS // the host's TLS requirements, which apply even if Rule is nil; may be nil
 
 	partitionNamespace string // the namespace whose rules were used, if several share the host
 	hasNativeVariant   bool   // the host also has rules with minato's own path matching
@@ -46,7 +46,7 @@ type Result struct {
 
 // RedirectsToHTTPS reports whether the request is redirected to HTTPS if it arrived over plain HTTP.
 func (r Result) RedirectsToHTTPS() bool {
-	rule := cmp.Or(r.Rule, r.Unmatched)
+	rule := cmp.Or(r.Rule, r.NotFoundRule)
 	if rule == nil {
 		return false
 	}
@@ -87,7 +87,7 @@ func (p *Port) Lookup(req Request, vars Variables) Result {
 		p.applyFallback(&result, &req, vars)
 	}
 
-	rule := cmp.Or(result.Rule, result.Unmatched)
+	rule := cmp.Or(result.Rule, result.NotFoundRule)
 	if rule != nil && rule.isBlockedByHeader(vars) {
 		result.Rule = rule.rejectionRule(errorResponse(403, "Forbidden", "Requests from this client are not allowed."))
 	}
@@ -210,7 +210,7 @@ func (p *Port) isHealthProbe(req Request, matched *Rule) bool {
 	}
 	// The health check replaces only a rule that came from ingress-nginx. As in nginx, that rule still wins if it is a
 	// regular expression, or if its path is at least as long.
-	return matched.Controller.IsTakenOver() && matched.Type != model.PathRegex &&
+	return matched.ProxyConfig.IsTakenOver() && matched.Type != model.PathRegex &&
 		len(matched.Path) < len(p.HealthRule.Path)
 }
 
@@ -233,7 +233,7 @@ func (l *Listener) matchPath(req *Request, path string, selector ruleSelector, v
 			host = host.NativeVariant
 		}
 		// If several namespaces share the host, only the rules of one of them apply.
-		if host.Partitions != nil {
+		if host.NamespacePartitions != nil {
 			host = host.selectPartition(selector.partitionNamespace, req, path, vars)
 			result.partitionNamespace = host.OwnerNamespace
 		}
@@ -244,7 +244,7 @@ func (l *Listener) matchPath(req *Request, path string, selector ruleSelector, v
 			return t.ForNamespace(host.OwnerNamespace) != nil
 		})
 		result.TLSSettings = host.TLSSettings
-		result.Unmatched = host.Unmatched
+		result.NotFoundRule = host.NotFoundRule
 
 		// A snippet may replace the rule, or answer a request that matches no rule.
 		if result.Rule.needsSnippetRun() || (result.Rule == nil && host.ServerBlock != nil) {
@@ -318,7 +318,7 @@ func (p *Port) HostTLS(sni string) *TLSEntry {
 // come from an Ingress with rules without a host. serving is the host that handles the requests.
 func (h *Host) substituteForDefaultCert(serving *Host) *TLSEntry {
 	for entry := h.TLS; entry != nil; entry = entry.Next {
-		if h.Name == "" || (serving.Name == "" && entry.AnyHost) {
+		if h.Name == "" || (serving.Name == "" && entry.HasCatchAllRules) {
 			return entry
 		}
 	}

@@ -15,10 +15,10 @@ type Match struct {
 	// it is the expression as shown to users.
 	Path   string
 	Regexp *regexp.Regexp // set only with PathRegex
-	// Backtracking is set if the expression needs features that RE2 lacks, such as lookahead. Regexp is then only a quick
-	// filter that matches at least the same paths.
-	Backtracking model.Regexp
-	Conditions   []Condition // all must be met
+	// BacktrackingRegexp is set if the expression needs features that RE2 lacks, such as lookahead. Regexp is then only a
+	// quick filter that matches at least the same paths.
+	BacktrackingRegexp model.Regexp
+	Conditions         []Condition // all must be met
 }
 
 // Matches reports whether a request matches the path and all conditions. path must be normalized like Path.Normalized.
@@ -45,12 +45,12 @@ func (m *Match) MatchesPath(path string) bool {
 		if !m.Regexp.MatchString(path) {
 			return false
 		}
-		if m.Backtracking == nil {
+		if m.BacktrackingRegexp == nil {
 			return true
 		}
 		// If matching fails with an error, treat it as a match, so that no later rule gets the request. Lookup then answers
 		// with status 500.
-		groups, err := m.Backtracking.Groups(path)
+		groups, err := m.BacktrackingRegexp.Groups(path)
 		return groups != nil || err != nil
 	}
 

@@ -6,7 +6,7 @@ import "slices"
 // here, and otherwise the namespace that best matches the request's normalized path. Only if the request contains an
 // escaped backslash or control character is path matched instead.
 func (h *Host) selectPartition(namespace string, req *Request, path string, vars Variables) *Host {
-	for _, partition := range h.Partitions {
+	for _, partition := range h.NamespacePartitions {
 		if partition.OwnerNamespace == namespace {
 			return partition
 		}
@@ -21,9 +21,9 @@ func (h *Host) selectPartition(namespace string, req *Request, path string, vars
 // partitionFor returns the rules of the namespace that has the best match for path. If no rule matches, it prefers the
 // first namespace with a server snippet, which may still answer the request.
 func (h *Host) partitionFor(path string, vars Variables) *Host {
-	chosen := h.Partitions[0]
+	chosen := h.NamespacePartitions[0]
 	var best *Rule
-	for _, partition := range h.Partitions {
+	for _, partition := range h.NamespacePartitions {
 		rule := partition.Rules.FirstMatch(path, vars)
 		outranksBest := rule != nil && (best == nil || rule.Rank.ComparePartitions(best.Rank) > 0)
 		isFirstWithSnippet := best == nil && chosen.ServerBlock == nil && partition.ServerBlock != nil

@@ -130,7 +130,7 @@ func stricterResult(first, other Result) (stricter Result, ok bool) {
 
 	// If either result rewrites the path or uses proxy_pass, the backend would get a different path depending on the
 	// choice. Reject the request, unless the other rule blocks it anyway.
-	firstRewritten := a != nil && a.SnippetResult != nil && a.SnippetResult.Rewritten
+	firstRewritten := a != nil && a.SnippetResult != nil && a.SnippetResult.PathRewritten
 	if !b.BlocksAll() && (firstRewritten || b.isReroutedAfterSnippets()) {
 		return Result{}, false
 	}
@@ -146,7 +146,7 @@ func stricterResult(first, other Result) (stricter Result, ok bool) {
 // server.
 func (r *Rule) isReroutedAfterSnippets() bool {
 	result := r.SnippetResult
-	return result != nil && (result.Rewritten || len(r.Rewrite) > 0 || result.ProxyPass != nil)
+	return result != nil && (result.PathRewritten || len(r.Rewrite) > 0 || result.ProxyPass != nil)
 }
 
 func (r *Rule) isBlockedByHeader(vars Variables) bool {
@@ -185,7 +185,7 @@ func (r *Rule) rejectionRule(response *model.StaticResponse) *Rule {
 		OriginalPath:         r.OriginalPath,
 		IsDefault:            r.IsDefault,
 		HSTS:                 r.HSTS,
-		Controller:           r.Controller,
+		ProxyConfig:          r.ProxyConfig,
 		ResponseBlocksAccess: true,
 		Policy:               &model.RoutePolicy{StaticResponse: response},
 	}

@@ -18,14 +18,14 @@ func proxyPassPool(pass *model.ProxyPass) PoolName {
 }
 
 // proxyPassPools returns the pools of all proxy_pass directives in the rule's snippet. r may be nil.
-func (r *Rule) proxyPassPools() []PoolUse {
+func (r *Rule) proxyPassPools() []PoolReference {
 	if r == nil || r.Policy == nil || r.Policy.Snippet == nil {
 		return nil
 	}
 
-	var uses []PoolUse
+	var uses []PoolReference
 	for _, pass := range r.Policy.Snippet.ProxyPasses {
-		uses = append(uses, PoolUse{Pool: proxyPassPool(pass), Source: r.Source})
+		uses = append(uses, PoolReference{Pool: proxyPassPool(pass), Source: r.Source})
 	}
 	return uses
 }

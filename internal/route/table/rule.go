@@ -18,7 +18,7 @@ type Rule struct {
 	Host         string // the Name of the Host that contains the rule
 	MainHost     string // if Host is a server alias, the host that it stands for
 	OriginalPath string // the path as written in Source
-	Rank         Rank   // set only for Gateway API routes, and for rules in Host.Partitions
+	Rank         Rank   // set only for Gateway API routes, and for rules in Host.NamespacePartitions
 	IsDefault    bool   // the rule serves requests that match no other rule of its host, and is shown as "default"
 	// Passthrough is true if the rule forwards whole TLS connections instead of requests.
 	Passthrough bool
@@ -33,9 +33,9 @@ type Rule struct {
 	HeaderDenyRules  []model.HeaderDenyRule // requests that match any of these get a 403
 
 	Policy *model.RoutePolicy // never nil; shared between rules
-	// Controller holds the settings of the rule's class. They come from the class's parameters, or from the ingress-nginx
+	// ProxyConfig holds the settings of the rule's class. They come from the class's parameters, or from the ingress-nginx
 	// controller that minato replaces. It is nil if there are neither.
-	Controller *model.ProxyConfig
+	ProxyConfig *model.ProxyConfig
 	// Rewrite is the template of the path sent to the backend, and may refer to the groups of Regexp. If it is empty, the
 	// path is unchanged. The proxy uses this field; Policy.Rewrite only records what the user configured.
 	Rewrite    model.Template
@@ -47,8 +47,8 @@ type Rule struct {
 	ServerBlock   *Rule
 	SnippetResult *SnippetResult // set only in the copy of a rule that Lookup returns after running snippets
 
-	Backends []Backend // empty if Policy has a StaticResponse
-	Mirrors  []Mirror  // in addition to Policy.Mirrors
+	Backends []Backend       // empty if Policy has a StaticResponse
+	Mirrors  []RequestMirror // in addition to Policy.Mirrors
 	// ErrorPool serves the error pages for Policy.CustomErrors. If Policy.DefaultBackend is set, it also serves all
 	// requests while no endpoint is ready. It may be nil.
 	ErrorPool *PoolName
@@ -137,7 +137,7 @@ func (r *Rule) RewritePath(path Path) (Path, error) {
 	if r.SnippetResult != nil && r.SnippetResult.proxyPassPath.Escaped != "" {
 		return r.SnippetResult.proxyPassPath, nil
 	}
-	if r.SnippetResult != nil && r.SnippetResult.Rewritten {
+	if r.SnippetResult != nil && r.SnippetResult.PathRewritten {
 		path = r.SnippetResult.Path
 	}
 	if len(r.Rewrite) == 0 {
@@ -196,7 +196,7 @@ func DefaultPort(scheme string) string {
 // escaped result.
 func (r *Rule) ApplyPathChange(path Path, change *model.PathModifier) string {
 	changed := EscapePath(change.Value)
-	if change.Prefix {
+	if change.ReplacePrefixOnly {
 		// Remove the prefix by counting its segments, because the client may have escaped them in any way.
 		rest := path.Escaped
 		for range strings.Count(r.Path, "/") {

@@ -28,7 +28,7 @@ var errSnippetLimit = errors.New("snippets do not come to an end")
 // needsSnippetRun reports whether the outcome of the rule can only be determined per request, because of snippets or a
 // backtracking expression. r may be nil.
 func (r *Rule) needsSnippetRun() bool {
-	return r != nil && (r.ServerBlock != nil || r.Backtracking != nil || r.Policy.Snippet.DependsOnRequest())
+	return r != nil && (r.ServerBlock != nil || r.BacktrackingRegexp != nil || r.Policy.Snippet.DependsOnRequest())
 }
 
 // runSnippets runs the snippets for a request and returns the resulting rule, or nil if nothing serves the request.
@@ -76,7 +76,7 @@ func (r *snippetRunner) run(vars Variables) (*Rule, error) {
 		locations = server.Locations
 	}
 
-	isRootRequest := r.Path.Normalized == "/" && !r.Rewritten
+	isRootRequest := r.Path.Normalized == "/" && !r.PathRewritten
 	if r.rule != nil && r.rule.Policy.AppRoot != "" && isRootRequest {
 		return r.rule, nil // the app-root redirect takes precedence over all locations
 	}
@@ -200,7 +200,7 @@ func (r *snippetRunner) runRule(vars Variables) (*Rule, error) {
 	result := r.deriveRule(rule, settings)
 	// ingress-nginx sets the CORS headers in an "if" block before the snippet. nginx applies only the last "if" that was
 	// true, so one in the snippet discards them.
-	snippetIfHidesCORS := r.lastTrueIf != nil && rule.Controller != nil && result.Policy.CORS != nil
+	snippetIfHidesCORS := r.lastTrueIf != nil && rule.ProxyConfig != nil && result.Policy.CORS != nil
 	if snippetIfHidesCORS && vars("request_method") != "OPTIONS" {
 		result.Policy.CORS = nil
 	}
@@ -218,12 +218,12 @@ func (r *snippetRunner) runRule(vars Variables) (*Rule, error) {
 // captureRuleGroups matches the current rule's regular expression, if any, against the path and stores its groups.
 func (r *snippetRunner) captureRuleGroups() error {
 	switch {
-	case r.rule.Backtracking != nil:
-		groups, err := r.rule.Backtracking.Groups(r.Path.Normalized)
+	case r.rule.BacktrackingRegexp != nil:
+		groups, err := r.rule.BacktrackingRegexp.Groups(r.Path.Normalized)
 		if err != nil || groups == nil { // nil groups mean that MatchesPath chose the rule after a timeout
 			return errSnippetLimit
 		}
-		r.storeGroups(groups, r.rule.Backtracking.Names(), textIsPath)
+		r.storeGroups(groups, r.rule.BacktrackingRegexp.Names(), textIsPath)
 	case r.rule.Regexp != nil:
 		groups := r.rule.Regexp.FindStringSubmatch(r.Path.Normalized)
 		r.storeGroups(groups, r.rule.Regexp.SubexpNames(), textIsPath)
@@ -324,7 +324,7 @@ func (r *snippetRunner) runLocation(
 	}
 
 	switch {
-	case loc.Internal && !r.Rewritten: // an internal location is reachable only through a rewrite
+	case loc.Internal && !r.PathRewritten: // an internal location is reachable only through a rewrite
 		r.response = notFoundResponse
 	case loc.FailClosedReason != "":
 		r.failClosedReason = loc.FailClosedReason

@@ -13,7 +13,7 @@ import (
 type SnippetResult struct {
 	BaseRule       *Rule  // the Ingress rule that serves the request; nil if a snippet does
 	AnsweredBy     string // the snippet block that serves the request, if BaseRule is nil
-	Rewritten      bool
+	PathRewritten  bool
 	Path           Path // the path after rewrites; without any, only Normalized is set
 	QueryRewritten bool
 	Query          string // the query for the backend, with its leading "?"; valid only if QueryRewritten is true
@@ -122,9 +122,9 @@ func (r *snippetRunner) lookupVariable(requestVars Variables, name string) strin
 	// Variables from nginx map blocks are computed on demand. The blocks are in the controller's configuration.
 	if strings.HasPrefix(name, model.MapVariablePrefix) {
 		for _, rule := range [...]*Rule{r.rule, r.serverBlock} {
-			if rule != nil && rule.Controller != nil {
+			if rule != nil && rule.ProxyConfig != nil {
 				vars := func(name string) string { return r.lookupVariable(requestVars, name) }
-				return rule.Controller.Snippets.Maps[name].Value(&r.expander, vars)
+				return rule.ProxyConfig.Snippets.Maps[name].Value(&r.expander, vars)
 			}
 		}
 	}
@@ -258,7 +258,7 @@ func (r *snippetRunner) runRewrite(vars Variables, rewrite *model.SnippetRewrite
 
 	r.setQuery(query)
 	r.Path, err = parseRewrittenPath(path)
-	r.Rewritten = true
+	r.PathRewritten = true
 	r.needsLocationSearch = !rewrite.Break
 	r.rewriteCount++
 	return rewrite.Last || rewrite.Break, err

@@ -70,19 +70,19 @@ func (t Table) ForEachChange(older Table, changed func(number uint16, p *Port)) 
 // port.
 type Port struct {
 	Number uint16 // the port of the proxy's socket, which may differ from the port that clients use
-	// Owner is the Gateway that the port belongs to, and PublicPort is the port number that its clients connect to. Both
+	// Gateway is the Gateway that the port belongs to, and PublicPort is the port number that its clients connect to. Both
 	// are zero for Ingress ports.
-	Owner      model.ObjectName
+	Gateway    model.ObjectName
 	PublicPort uint16
 	TLS        bool
 	HTTP3      bool // the same Number is also served over UDP
 	Listeners  HostMap[*Listener]
-	// Controller holds the settings for connections and for requests that match no rule. On a Gateway port, they apply to
+	// ProxyConfig holds the settings for connections and for requests that match no rule. On a Gateway port, they apply to
 	// all requests. They come from the class's parameters, or from the ingress-nginx controller that minato replaces. It
 	// is nil if there are neither.
-	Controller *model.ProxyConfig
-	Fallback   *Rule // serves requests that match no other rule; if nil, they get a 404
-	HealthRule *Rule // answers load balancer health checks, which name no served host; may be nil
+	ProxyConfig *model.ProxyConfig
+	Fallback    *Rule // serves requests that match no other rule; if nil, they get a 404
+	HealthRule  *Rule // answers load balancer health checks, which name no served host; may be nil
 	// HasPassthrough is true if any host uses TLS passthrough. The proxy must then buffer the start of each connection.
 	HasPassthrough bool
 }
@@ -104,9 +104,9 @@ type Host struct {
 	// OwnerNamespace is the namespace that controls the host's connection settings, such as its certificate. It is empty
 	// if the host has no Ingress rules.
 	OwnerNamespace string
-	// Partitions is set if several namespaces have rules for this host, and holds one Host per namespace. Each request is
-	// matched within one of them. Rules then lists the rules of all namespaces, but is not used for matching.
-	Partitions []*Host
+	// NamespacePartitions is set if several namespaces have rules for this host, and holds one Host per namespace. Each
+	// request is matched within one of them. Rules then lists the rules of all namespaces, but is not used for matching.
+	NamespacePartitions []*Host
 	// NativeVariant is the same host, but with minato's own path matching instead of ingress-nginx's. A request is looked
 	// up in both, and the rule with the stricter access control wins. It is usually nil.
 	NativeVariant *Host
@@ -119,15 +119,15 @@ type Host struct {
 	// for names that its own namespace serves.
 	OtherNamespacesTLS *TLSEntry
 	TLSSettings        *model.HostTLS // requirements for TLS connections, such as client certificates; may be nil
-	// Unmatched applies to requests that match no rule. Its checks, such as a redirect to HTTPS, run before the 404
+	// NotFoundRule applies to requests that match no rule. Its checks, such as a redirect to HTTPS, run before the 404
 	// response. It may be nil.
-	Unmatched *Rule
+	NotFoundRule *Rule
 	// DefaultCertificate is the default certificate of the host's IngressClass. It overrides Listener.Certificate, and is
 	// usually nil.
 	DefaultCertificate *model.Certificate
 	// Passthrough is the rule that forwards TLS connections to a backend. It is nil if the proxy terminates TLS.
-	Passthrough *Rule
-	Streams     []*Rule // all rules for whole TLS connections, in order of precedence; the first one is Passthrough
+	Passthrough    *Rule
+	TLSStreamRules []*Rule // all rules for whole TLS connections, in order of precedence; the first one is Passthrough
 }
 
 // AllRules returns the rules in the order in which they are tried, with Passthrough first.
@@ -141,18 +141,18 @@ func (h *Host) AllRules() []*Rule {
 // TLSEntry is the certificate that an object configures for a host. The entries of different namespaces form a linked
 // list.
 type TLSEntry struct {
-	Certificate *model.Certificate // if nil, the default certificate is used
-	Secret      string             // namespace/name of the Secret; empty if Source names none
-	Source      ObjectRef
-	Shared      bool      // the entry also applies to the rules of other namespaces
-	AnyHost     bool      // Source has rules without a host, which match every host
-	Next        *TLSEntry // another namespace's entry for the same host, or nil
+	Certificate            *model.Certificate // if nil, the default certificate is used
+	Secret                 string             // namespace/name of the Secret; empty if Source names none
+	Source                 ObjectRef
+	AppliesToAllNamespaces bool      // the entry also applies to the rules of other namespaces
+	HasCatchAllRules       bool      // Source has rules without a host, which match every host
+	Next                   *TLSEntry // another namespace's entry for the same host, or nil
 }
 
 // ForNamespace returns the first entry of the list that applies to the rules of namespace, or nil if none does. t may
 // be nil.
 func (t *TLSEntry) ForNamespace(namespace string) *TLSEntry {
-	for t != nil && !t.Shared && t.Source.Namespace != namespace {
+	for t != nil && !t.AppliesToAllNamespaces && t.Source.Namespace != namespace {
 		t = t.Next
 	}
 	return t

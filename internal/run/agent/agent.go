@@ -73,10 +73,10 @@ type Config struct {
 	MetalLBMetrics       bool // also export metrics under MetalLB's names
 	// HeartbeatKeyFile contains the key shared by all agents. Without a key, the agent sends no heartbeats.
 	HeartbeatKeyFile string
-	// ControllerDir is where the controller's Secret is mounted; see package agentsecret. If it is set, the controller pod
-	// does the cluster-wide work, and the agents elect no leader.
-	ControllerDir  string
-	AgentNamespace string // namespace of the Service and Lease that track live agents and nodes
+	// ControllerSecretDir is where the controller's Secret is mounted; see package agentsecret. If it is set, the
+	// controller pod does the cluster-wide work, and the agents elect no leader.
+	ControllerSecretDir string
+	AgentNamespace      string // namespace of the Service and Lease that track live agents and nodes
 	model.IngressPolicy
 	Ingress          route.Settings
 	EnableGatewayAPI bool       // the ingress component also serves the GatewayClass minato
@@ -88,7 +88,7 @@ type Config struct {
 
 	// These fields are true if a flag has set Proxy.LocalhostNodePorts or MetricsAddr, respectively. kube-proxy's
 	// configuration then does not override the value.
-	LocalhostExplicit, MetricsAddrExplicit bool
+	LocalhostNodePortsExplicit, MetricsAddrExplicit bool
 
 	kubeProxy          kubeProxyConfig
 	isStateDirReadOnly bool
@@ -123,14 +123,14 @@ type agent struct {
 
 // start starts all components. If no state is saved for the node, it briefly waits for the API server.
 func (a *agent) start() (err error) {
-	if a.ControllerDir != "" && (a.Components.DNS || a.Components.Ingress) {
+	if a.ControllerSecretDir != "" && (a.Components.DNS || a.Components.Ingress) {
 		return errors.New("agents with the components dns or ingress elect their own leader; leave out --controller-dir")
 	}
 
 	// Set up the API client. The address of every API server that it dials is protected, so that no Service rule can
 	// redirect or drop the agent's own connections.
 	a.apiServers.Log = a.Log
-	a.apiServers.ExtraServers = agentsecret.Dir(a.ControllerDir).ReadAPIServers
+	a.apiServers.ExtraServers = agentsecret.Dir(a.ControllerSecretDir).ReadAPIServers
 	a.apiServers.OnConnect = func(addr netip.AddrPort) {
 		a.snapshotBuilder.Update(func(b *source.Batch) { b.ReserveAPIAddr(addr) })
 		a.unblockAPIServer(addr.Addr().Unmap())
@@ -176,7 +176,7 @@ func (a *agent) start() (err error) {
 	}
 
 	a.applyKubeProxyDefaults()
-	if s := a.Proxy.Settings; s != nil {
+	if s := a.Proxy.KubeProxySettings; s != nil {
 		a.snapshotBuilder.Update(func(b *source.Batch) {
 			b.Restrictions.ProxySettings = s
 			if s.RefuseExternalIPs != nil {
@@ -192,7 +192,7 @@ func (a *agent) start() (err error) {
 		}
 
 		watchOpts := components.watchOptions()
-		watchOpts.Gateways = components.Ingress && a.EnableGatewayAPI
+		watchOpts.WatchGateways = components.Ingress && a.EnableGatewayAPI
 		if a.nodeWatch.canWatchLocalOnly(ctx, a.serviceRanges.flagRanges) {
 			watchOpts.LocalNode = a.NodeName
 			watchOpts.AllNodesNeeded = a.nodeWatch.allNodesNeeded
@@ -296,10 +296,10 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 
 	if a.Components.LoadBalancer {
 		cfg.LoadBalancer = &node.LoadBalancerConfig{
-			WarnOffSubnet:     true,
-			ForwardsAfterExit: true,
-			OnSessionChange:   a.eventRecorder.RecordBGPSession,
-			AwaitTurn:         a.acquireBGPResetLock,
+			WarnOffSubnet:       true,
+			ForwardsAfterExit:   true,
+			OnSessionChange:     a.eventRecorder.RecordBGPSession,
+			AcquireBGPResetLock: a.acquireBGPResetLock,
 		}
 		if a.heartbeat != nil {
 			cfg.LoadBalancer.SetSupportsDSR = a.heartbeat.SetSupportsDSR
@@ -317,15 +317,15 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 			DefaultCertificateFile: a.stateFile("ingress-default.pem"),
 			ClusterDomain:          a.DNS.Domain,
 			Spool:                  spool.New(a.StateDir, spool.Limits{Files: a.connLimits.Budget.SpareFiles}, cfg.Log),
-			Budget:                 a.connLimits.Budget,
-			OnFailure:              a.api.RecordRequestFailure,
+			ConnectionBudget:       a.connLimits.Budget,
+			OnBackendFailure:       a.api.RecordRequestFailure,
 		}
 	}
 	return cfg
 }
 
 func (a *agent) recordWarning(service model.ServiceName, reason, text string) {
-	a.eventRecorder.Warn(a.NodeName, service, reason, text)
+	a.eventRecorder.WarnAboutService(a.NodeName, service, reason, text)
 }
 
 // onIngressPortsChange runs when the HTTP proxy opens or closes a port. It warns if another process holds port 80 or
@@ -410,7 +410,7 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 		return a.serveStartupProbe(ctx)
 	})
 
-	err = a.Wait(cfg.handoverSocket(), a.serviceLayer.WaitForRelease)
+	err = a.Wait(cfg.handoverSocket(), a.serviceLayer.WaitForSocketsClosed)
 	return sockets.HasSuccessor(), err
 }
 

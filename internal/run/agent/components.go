@@ -11,12 +11,12 @@ import (
 
 // WorkloadConfig holds the flags for running as an ordinary pod; see package workload. A node agent ignores them.
 type WorkloadConfig struct {
-	Name         string // dns, ingress or controller; "" or "agent" selects the node agent
-	IngressClass string
-	IngressPods  statuswriter.IngressPods
-	CreateCRDs   bool // create the CRDs for address pools
-	ClaimQueries bool
-	WatchPods    bool
+	Name               string // dns, ingress or controller; "" or "agent" selects the node agent
+	IngressClass       string
+	IngressPods        statuswriter.IngressPods
+	CreateCRDs         bool // create the CRDs for address pools
+	LabelForDNSService bool
+	WatchPods          bool
 }
 
 // Components selects the components that an agent runs. It implements flag.Value, with values such as "proxy,dns".
@@ -73,5 +73,5 @@ func (c Components) enabledNames() (names []string) {
 
 // watchOptions selects the kinds of objects that the enabled components need.
 func (c Components) watchOptions() kube.WatchOptions {
-	return kube.WatchOptions{DNS: c.DNS, LoadBalancing: c.LoadBalancer, Ingresses: c.Ingress}
+	return kube.WatchOptions{WatchDNS: c.DNS, WatchLoadBalancing: c.LoadBalancer, WatchIngresses: c.Ingress}
 }

@@ -13,7 +13,7 @@ func (a *agent) baseProcessState() podcontrol.Process {
 		Components:   a.Components.enabledNames(),
 		IngressClass: source.DefaultIngressClass,
 		CheckReady:   a.initialSync.checkComplete,
-		APIDenials:   &a.apiServers.Errors,
+		APIErrors:    &a.apiServers.Errors,
 	}
 }
 
@@ -27,9 +27,9 @@ func (a *agent) reportServing() {
 	p.Node = a.serviceLayer
 	p.Board = a.statusBoard
 	p.IsLeader = &a.isLeader
-	p.UsesController = a.ControllerDir != ""
+	p.UsesController = a.ControllerSecretDir != ""
 	if a.Components.Proxy {
-		p.Proxy = a.Proxy.Settings
+		p.ProxySettings = a.Proxy.KubeProxySettings
 	}
 	if a.heartbeat != nil {
 		members := a.newHeartbeatMemberLister()

@@ -144,9 +144,9 @@ func (a *agent) disableForbiddenComponents(ctx context.Context, enabled Componen
 
 	allowed := Components{
 		Proxy:        enabled.Proxy,
-		DNS:          enabled.DNS && kinds.DNS,
-		LoadBalancer: enabled.LoadBalancer && kinds.LoadBalancing,
-		Ingress:      enabled.Ingress && kinds.Ingresses,
+		DNS:          enabled.DNS && kinds.WatchDNS,
+		LoadBalancer: enabled.LoadBalancer && kinds.WatchLoadBalancing,
+		Ingress:      enabled.Ingress && kinds.WatchIngresses,
 	}
 	if allowed != enabled {
 		a.Log.Warn("the account lacks the rights for some components, so they are left out; grant the rights and "+

@@ -45,7 +45,7 @@ func (a *agent) startDNS(self model.Node) (err error) {
 	if len(clients) == 0 {
 		clients = privateRanges()
 	}
-	if s := a.Proxy.Settings; s != nil { // allow the pod ranges, because pods may query before the initial sync
+	if s := a.Proxy.KubeProxySettings; s != nil { // allow the pod ranges, because pods may query before the initial sync
 		clients = slices.Concat(clients, s.ClusterCIDRs)
 	}
 

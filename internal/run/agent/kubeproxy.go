@@ -59,9 +59,9 @@ func (a *agent) applyKubeProxyDefaults() {
 	}
 
 	a.Log.Info("kube-proxy's configuration has the defaults of the flags", "copy", a.kubeProxyConfigFile())
-	a.Proxy.Settings = new(a.Proxy.Settings.WithDefaults(c.Proxy))
+	a.Proxy.KubeProxySettings = new(a.Proxy.KubeProxySettings.WithDefaults(c.Proxy))
 	a.Proxy.Conntrack = new(a.Proxy.Conntrack.WithDefaults(c.Conntrack))
-	if !a.LocalhostExplicit {
+	if !a.LocalhostNodePortsExplicit {
 		a.Proxy.LocalhostNodePorts = c.LocalhostNodePorts
 	}
 	if !a.MetricsAddrExplicit && c.MetricsAddr.IsValid() {

@@ -14,7 +14,7 @@ import (
 // controller pod does that work, or if only the proxy is enabled.
 func (a *agent) startLeaderElection() {
 	hasLeaderWork := a.Components.DNS || a.Components.LoadBalancer || a.Components.Ingress
-	if a.ControllerDir != "" || !hasLeaderWork {
+	if a.ControllerSecretDir != "" || !hasLeaderWork {
 		return
 	}
 

@@ -49,7 +49,7 @@ func (a *agent) loadSavedState() {
 			a.Log.Warn("--api-server must be HOST:PORT; this server cannot be reached", "address", server)
 		}
 	}
-	a.apiServers.SetKnown(slices.Concat(a.savedState.Servers, a.APIServers))
+	a.apiServers.SetKnownServers(slices.Concat(a.savedState.Servers, a.APIServers))
 }
 
 var hostPortPattern = regexp.MustCompile(`^[\w.-]+:\w+$`)
@@ -79,7 +79,7 @@ func (a *agent) keepStateSaved(ctx context.Context, self model.Node) error {
 		latest := a.stateFromSnapshot(a.snapshotBuilder.Current())
 		if !reflect.DeepEqual(latest, a.savedState) {
 			a.savedState = latest
-			a.apiServers.SetKnown(append(slices.Clone(latest.Servers), a.APIServers...))
+			a.apiServers.SetKnownServers(append(slices.Clone(latest.Servers), a.APIServers...))
 			if err := a.savedState.writeFile(a.savedStateFile()); err != nil && !a.isStateDirReadOnly {
 				a.Log.Warn("what the next agent needs is not on disk", "error", err)
 			}

@@ -72,7 +72,7 @@ func TestTheNextAgentUsesTheAPIServersOfTheLastOne(t *testing.T) {
 		t.Fatalf("remembered: %+v, %v", m, err)
 	}
 	var servers kube.APIServers
-	servers.SetKnown(m.Servers)
+	servers.SetKnownServers(m.Servers)
 	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
 	if err := os.WriteFile(kubeconfig, []byte(deadServer), 0o600); err != nil {
 		t.Fatal(err)

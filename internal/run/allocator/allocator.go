@@ -54,7 +54,7 @@ func (a Allocator) watchLinks(ctx context.Context) error {
 	}
 	return lan.WatchLinks(ctx, netns.NS{}, nodeAddrs, func(links []lan.Link) {
 		a.Builder.Update(func(b *source.Batch) {
-			b.LoadBalancing.Links = &model.NodeNetworks{Node: a.NodeName, Networks: lan.Networks(links)}
+			b.LoadBalancing.AllocatorNetworks = &model.NodeNetworks{Node: a.NodeName, Networks: lan.Networks(links)}
 		})
 	})
 }

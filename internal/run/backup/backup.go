@@ -30,11 +30,11 @@ const formatVersion = 1
 
 // Header is the first line of a backup.
 type Header struct {
-	Format    int               `json:"minatoBackup"`
-	Name      string            `json:"name"`
-	CreatedAt time.Time         `json:"made"`
-	Config    instance.Config   `json:"config"`
-	Files     map[string][]byte `json:"files"` // keyed by path relative to the state directory
+	FormatVersion int               `json:"minatoBackup"`
+	Name          string            `json:"name"`
+	CreatedAt     time.Time         `json:"made"`
+	Config        instance.Config   `json:"config"`
+	Files         map[string][]byte `json:"files"` // keyed by path relative to the state directory
 
 	Volumes      []string `json:"volumes,omitempty"` // directory names of persistent volumes, without data
 	EmptyVolumes []string `json:"-"`                 // set by Restore: the volumes that it had to create empty
@@ -87,11 +87,11 @@ func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 	objects iter.Seq2[store.Object, error]) error {
 	cfg.Version = cfg.MinStateVersion()
 	header := Header{
-		Format:    formatVersion,
-		Name:      inst.Name,
-		CreatedAt: time.Now().UTC().Truncate(time.Second),
-		Config:    cfg,
-		Files:     map[string][]byte{},
+		FormatVersion: formatVersion,
+		Name:          inst.Name,
+		CreatedAt:     time.Now().UTC().Truncate(time.Second),
+		Config:        cfg,
+		Files:         map[string][]byte{},
 	}
 
 	state := os.DirFS(inst.StateDir)
@@ -154,10 +154,10 @@ func Read(r io.Reader) (header Header, objects iter.Seq2[store.Object, error], e
 	if err := dec.Decode(&header); err != nil {
 		return header, nil, fmt.Errorf("%w: invalid first line: %w", ErrInvalid, err)
 	}
-	if header.Format <= 0 {
+	if header.FormatVersion <= 0 {
 		return header, nil, fmt.Errorf("%w: its first line has no version of the format", ErrInvalid)
 	}
-	if header.Format > formatVersion || header.Config.Version > instance.StateVersion {
+	if header.FormatVersion > formatVersion || header.Config.Version > instance.StateVersion {
 		return header, nil, fmt.Errorf("%w; use a newer minato", instance.ErrStateTooNew)
 	}
 	if len(header.Config.Nodes) == 0 || len(header.Config.Families) == 0 {
@@ -255,7 +255,7 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 	}
 
 	// A backup has no volume data, so create the missing volumes as empty directories.
-	header.EmptyVolumes, err = localpv.Dir(inst.VolumesDir()).CreateMissing(header.Volumes)
+	header.EmptyVolumes, err = localpv.Dir(inst.VolumesDir()).CreateMissingVolumes(header.Volumes)
 	return header, errors.Join(err, atomicfile.SyncFilesystem(inst.StateDir))
 }
 

@@ -25,16 +25,16 @@ import (
 
 // Config holds the parts of the instance that the handlers read from.
 type Config struct {
-	Instance         instance.Instance
-	Settings         instance.Config
-	Source           *source.Builder
-	Board            *status.Board
-	Fleet            *fleet.Fleet
-	Network          *nodes.Network
-	ExcludedServices map[model.ServiceName]bool                  // served locally on every node, such as DNS
-	Pods             func(ctx context.Context) *podlookup.Lookup // returns a pod lookup for one request
-	Policies         *policies.Enforcer
-	Log              *slog.Logger
+	Instance          instance.Instance
+	Settings          instance.Config
+	Source            *source.Builder
+	Board             *status.Board
+	Fleet             *fleet.Fleet
+	Network           *nodes.Network
+	NodeLocalServices map[model.ServiceName]bool                  // served locally on every node, such as DNS
+	NewPodLookup      func(ctx context.Context) *podlookup.Lookup // returns a pod lookup for one request
+	Policies          *policies.Enforcer
+	Log               *slog.Logger
 }
 
 type control struct{ Config }
@@ -121,13 +121,13 @@ func (c control) handleFlows(ctx context.Context, q controlsocket.Query, w io.Wr
 
 	cfg := printer.Config{
 		Snapshot:          c.Source.Current,
-		NodeLocalServices: c.ExcludedServices,
+		NodeLocalServices: c.NodeLocalServices,
 		ServiceFilter:     filter,
 		Output:            q.Output,
 		Watch:             q.Watch,
 		PodNames:          map[netip.Addr]string{},
 		Denials:           c.Policies.Denials,
-		PolicyMode:        c.Settings.NetworkPolicy,
+		PolicyMode:        c.Settings.NetworkPolicyMode,
 	}
 	if q.Node != "" {
 		if _, err := c.Fleet.LookupNode(q.Node); err != nil {
@@ -141,7 +141,7 @@ func (c control) handleFlows(ctx context.Context, q controlsocket.Query, w io.Wr
 		}
 	}
 
-	pods := c.Pods(ctx)
+	pods := c.NewPodLookup(ctx)
 	for _, pod := range pods.PodsInNamespace("") {
 		if !pod.HostNetwork {
 			cfg.PodNames[pod.Addr] = pod.Namespace + "/" + pod.Name

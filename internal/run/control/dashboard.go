@@ -15,12 +15,12 @@ func (c control) dashboardHandler() http.Handler {
 		Instance:          c.Instance.Name,
 		Source:            c.Source,
 		Board:             c.Board,
-		NodeLocalServices: c.ExcludedServices,
+		NodeLocalServices: c.NodeLocalServices,
 		Explain:           c.explainQuery,
 		Flows:             c.handleFlows,
 		Check:             func(ctx context.Context) (check.Report, error) { return c.runChecks(ctx, "") },
 		Pods: func(ctx context.Context) ([]model.Pod, error) {
-			api := c.Pods(ctx)
+			api := c.NewPodLookup(ctx)
 			pods := api.PodsInNamespace("")
 			return pods, api.Err()
 		},

@@ -25,7 +25,7 @@ import (
 // requestedLayout returns the output layout that the client asked for. Older clients send no terminal width, and get
 // the plain layout meant for piped output.
 func requestedLayout(q controlsocket.Query) layout.Layout {
-	return layout.Layout{Width: q.Width, Verbose: q.Verbose}
+	return layout.Layout{Width: q.TerminalWidth, Verbose: q.Verbose}
 }
 
 // handleExplain prints where a connection goes, and why.
@@ -43,7 +43,7 @@ func (c control) handleExplain(
 }
 
 func (c control) explainQuery(ctx context.Context, q explain.Query) (explain.Result, error) {
-	pods := c.Pods(ctx)
+	pods := c.NewPodLookup(ctx)
 	result, err := trace.Explain(c.buildExplainInput(ctx, pods), q)
 	c.dropIfHostBlocks(&result)
 	return result, errors.Join(pods.Err(), err)
@@ -56,7 +56,7 @@ func (c control) handleCheck(ctx context.Context, q controlsocket.Query, w io.Wr
 		return 0, err
 	}
 	// Leave out the findings that users have silenced with an annotation.
-	r.IgnoreAnnotated(kube.NewAnnotationLookup(ctx, c.Pods(ctx).Client, q.Namespace, model.IgnoreAnnotation))
+	r.IgnoreAnnotated(kube.NewAnnotationLookup(ctx, c.NewPodLookup(ctx).Client, q.Namespace, model.IgnoreAnnotation))
 	if q.Output != controlsocket.OutputText {
 		return r.ExitCode(q.Strict), controlsocket.Encode(w, q.Output, r)
 	}
@@ -66,13 +66,13 @@ func (c control) handleCheck(ctx context.Context, q controlsocket.Query, w io.Wr
 
 // runChecks runs `minato explain --all` for a namespace, or for all namespaces if it is empty.
 func (c control) runChecks(ctx context.Context, namespace string) (check.Report, error) {
-	pods := c.Pods(ctx)
+	pods := c.NewPodLookup(ctx)
 	pods.Preload()
 	w := c.buildExplainInput(ctx, pods)
 
 	r := check.Run(w, namespace)
 	calls.AddToReport(w, namespace, nil, &r)
-	r.DropRepeatedCalls()
+	r.DropDuplicateDNSFindings()
 	for _, resource := range pods.ForbiddenResources() {
 		r.NotChecked = append(r.NotChecked, resource+", which the role minato:agent may not list")
 	}
@@ -88,8 +88,8 @@ func (c control) buildExplainInput(ctx context.Context, pods *podlookup.Lookup) 
 	world.Pods = pods
 	world.PodCIDRs = settings.PodCIDRs()
 	world.ServiceCIDRs = c.Network.ServiceRanges()
-	world.SetPolicyEngine(c.Policies.Engine())
-	world.Denials = c.Policies.Denials
+	world.SetPolicyEngine(c.Policies.EngineState())
+	world.RecentPolicyDenials = c.Policies.Denials
 	world.ThirdParty = thirdparty.Convert(thirdparty.List(ctx, pods.Client, nil),
 		thirdparty.Services{Snapshot: world.Snapshot})
 	world.FormerNetworks = settings.Nodes[0].PreviousAddrs
@@ -174,7 +174,7 @@ type hostLANClient struct {
 }
 
 func (m hostLANClient) Refuses(a netip.Addr) (bool, error) {
-	return m.control.Network.HostRejects(a), nil
+	return m.control.Network.HostRejectsConnectionsTo(a), nil
 }
 func (m hostLANClient) NextHop(to netip.Addr) netip.Addr { return m.control.Network.NextHop(to) }
 

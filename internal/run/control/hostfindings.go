@@ -16,16 +16,16 @@ func (c control) dropIfHostBlocks(r *explain.Result) {
 	}
 
 	path := c.trafficPath(r)
-	for _, f := range c.Network.Findings() {
+	for _, f := range c.Network.HostProblems() {
 		// Find the first host problem whose bit mask of blocked paths includes this path.
-		if !f.Broken || f.BlockedPaths&path == 0 {
+		if !f.IsError || f.BlockedPaths&path == 0 {
 			continue
 		}
 
 		r.Drop(model.HostBlocks, "%s", f.Text)
 		r.SetRootCause(model.Finding{Text: f.Text, Fix: "`minato status` shows the commands that open the way"})
 		r.Doubt = ""
-		r.Unknown = model.Finding{}
+		r.MissingFact = model.Finding{}
 		r.Finalize()
 
 		for i := range r.Backends {

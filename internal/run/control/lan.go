@@ -194,7 +194,7 @@ func (v dialState) isAllocatedLoadBalancerIP(svc *model.Service, f model.Fronten
 	if pool.RefusalReason(svc) != "" || !lb.Serves(svc) {
 		return false
 	}
-	if pool.Advertised && len(pool.Advertisements) == 0 { // no node announces the address on the LAN
+	if pool.RestrictedByAdvertisements && len(pool.L2Advertisements) == 0 { // no node announces the address on the LAN
 		return false
 	}
 	return !lb.HasForeignStatus(svc) && model.PrefixesContain(v.settings.NodeCIDRs(), addr)

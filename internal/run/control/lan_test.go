@@ -17,7 +17,7 @@ func TestTheLANConnectsOnlyToTheServicesOwnAddresses(t *testing.T) {
 	}
 	pools := &model.LoadBalancing{Pools: []model.Pool{{Name: "default", Ranges: span("172.30.0.200", "172.30.0.209")},
 		{Name: "theirs", Ranges: span("172.30.0.210", "172.30.0.219"), Namespaces: []string{"other"}},
-		{Name: "silent", Ranges: span("172.30.0.220", "172.30.0.229"), Advertised: true},
+		{Name: "silent", Ranges: span("172.30.0.220", "172.30.0.229"), RestrictedByAdvertisements: true},
 		{Name: "routed", Ranges: span("192.0.2.0", "192.0.2.9")}}}
 	ranges := func(p string) func(*model.Service) {
 		return func(s *model.Service) { s.SourceRanges = []netip.Prefix{netip.MustParsePrefix(p)} }

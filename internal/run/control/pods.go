@@ -56,7 +56,7 @@ func (c control) newSocketLister(ctx context.Context) func(*model.Pod) ([]model.
 // podNetworkByName looks up the network of a pod given as NAMESPACE/NAME.
 func (c control) podNetworkByName(ctx context.Context, pod string) (kubelet.PodNetwork, error) {
 	namespace, name, _ := strings.Cut(pod, "/")
-	pods := c.Pods(ctx)
+	pods := c.NewPodLookup(ctx)
 	p, _ := pods.Pod(namespace, name)
 	if p.Node == "" {
 		return kubelet.PodNetwork{}, cmp.Or(pods.Err(), fmt.Errorf("pod %s is on no node", pod))

@@ -29,7 +29,7 @@ func (c control) handleProbe(ctx context.Context, to string, q controlsocket.Que
 
 	// Without --from, explain assumes a hypothetical client pod, but a probe needs a real one. Pick one and explain again,
 	// because its node and labels may change the result.
-	if result.From.Assumed {
+	if result.From.IsAnyPod {
 		if pod := c.pickClientPod(ctx, result); pod != "" {
 			notify("using pod " + pod + " as the client (change with --from)")
 			query.From = "pod/" + pod
@@ -61,7 +61,7 @@ func (c control) handleProbe(ctx context.Context, to string, q controlsocket.Que
 // that use the cluster DNS, and then pods that are not backends of the target.
 func (c control) pickClientPod(ctx context.Context, r explain.Result) (name string) {
 	bestRank := -1
-	for _, p := range c.Pods(ctx).PodsInNamespace(r.From.Namespace) {
+	for _, p := range c.NewPodLookup(ctx).PodsInNamespace(r.From.Namespace) {
 		if p.Phase != "Running" || p.HostNetwork || !p.Addr.IsValid() || c.Fleet.IsFrozen(p.Node) {
 			continue
 		}
@@ -93,7 +93,7 @@ func (c control) newProber(ctx context.Context, from explain.Origin) (liveprobe.
 	}
 
 	switch {
-	case from.Assumed: // --from is not set, and handleProbe found no running pod to probe from
+	case from.IsAnyPod: // --from is not set, and handleProbe found no running pod to probe from
 		return prober, fmt.Errorf("no pod runs in namespace %s; start one, or choose a client with --from", from.Namespace)
 	case strings.Contains(from.Name, "/"): // a pod, as NAMESPACE/NAME
 		network, err := c.podNetworkByName(ctx, from.Name)

@@ -67,8 +67,8 @@ func (c control) currentStatus(now time.Time) clusterStatus {
 	problems, warnings := report.Findings(c.Board, snapshot)
 	s.Problems = append(s.Problems, problems...)
 	s.Warnings = warnings
-	if n := c.Policies.Count(); n > 0 {
-		s.Policies = &policyState{Count: n, Mode: c.Settings.NetworkPolicy}
+	if n := c.Policies.PolicyCount(); n > 0 {
+		s.Policies = &policyState{Count: n, Mode: c.Settings.NetworkPolicyMode}
 	}
 
 	s.setBGPSessions(c.Board.BGPSessions())
@@ -117,7 +117,7 @@ func (s clusterStatus) writeText(w io.Writer, now time.Time) error {
 		if state == "ok" && c.Note != "" {
 			state = "ok; " + c.Note
 		}
-		fmt.Fprintf(t, "%s\t%s\t%d\t%s\t%s\t%s\n", c.Node, c.Component, c.Applied, lag,
+		fmt.Fprintf(t, "%s\t%s\t%d\t%s\t%s\t%s\n", c.Node, c.Component, c.AppliedRevision, lag,
 			now.Sub(c.Since).Round(time.Second), state)
 	}
 

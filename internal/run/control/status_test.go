@@ -18,20 +18,23 @@ func TestStatusShowsHowFarAndForHowLongAComponentIsBehind(t *testing.T) {
 		row     string
 		healthy bool
 	}{
-		"up to date": {report.ComponentStatus{Entry: status.Entry{Applied: 9, Since: ago(5)}}, "", "9 0 5s ok", true},
-		"just behind": {report.ComponentStatus{Entry: status.Entry{Applied: 8, Since: ago(5), BehindSince: ago(2)},
+		"up to date": {report.ComponentStatus{Entry: status.Entry{AppliedRevision: 9, Since: ago(5)}}, "", "9 0 5s ok", true},
+		"just behind": {report.ComponentStatus{Entry: status.Entry{AppliedRevision: 8, Since: ago(5), BehindSince: ago(2)},
 			RevisionsBehind: 1}, "",
 			"8 1 (2s) 5s ok", true},
-		"a request unmet": {report.ComponentStatus{Entry: status.Entry{Applied: 9, Since: ago(5), Note: "web waits"}}, "",
+		"a request unmet": {report.ComponentStatus{Entry: status.Entry{AppliedRevision: 9, Since: ago(5), Note: "web waits"}},
+			"",
 			"9 0 5s ok; web waits", true},
-		"behind for long": {report.ComponentStatus{Entry: status.Entry{Applied: 7, Since: ago(40), BehindSince: ago(30)},
+		"behind for long": {report.ComponentStatus{Entry: status.Entry{AppliedRevision: 7,
+			Since: ago(40), BehindSince: ago(30)},
 			RevisionsBehind: 2},
 			"", "7 2 (30s) 40s behind", false},
-		"failing": {report.ComponentStatus{Entry: status.Entry{Applied: 8, Since: ago(5), BehindSince: ago(2),
+		"failing": {report.ComponentStatus{Entry: status.Entry{AppliedRevision: 8, Since: ago(5), BehindSince: ago(2),
 			Error: "no room"}, RevisionsBehind: 1}, "", "8 1 (2s) 5s no room", false},
-		"frozen": {report.ComponentStatus{Entry: status.Entry{Applied: 9, Since: ago(5)}, Frozen: true}, "",
+		"frozen": {report.ComponentStatus{Entry: status.Entry{AppliedRevision: 9, Since: ago(5)}, Frozen: true}, "",
 			"9 0 5s frozen", false},
-		"a node was stopped": {report.ComponentStatus{Entry: status.Entry{Applied: 9, Since: ago(5)}}, "\nnode1: stopped\n",
+		"a node was stopped": {report.ComponentStatus{Entry: status.Entry{AppliedRevision: 9, Since: ago(5)}},
+			"\nnode1: stopped\n",
 			"9 0 5s ok", false},
 	} {
 		t.Run(name, func(t *testing.T) {

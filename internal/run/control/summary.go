@@ -13,9 +13,9 @@ import (
 // buildSummary condenses the status into a few lines for a terminal.
 func (s clusterStatus) buildSummary(now time.Time) report.Summary {
 	summary := report.Summary{
-		Healthy:  s.isHealthy(now),
-		Sessions: s.Sessions,
-		API:      s.apiURL(),
+		Healthy:      s.isHealthy(now),
+		Sessions:     s.Sessions,
+		APIServerURL: s.apiURL(),
 		Headline: fmt.Sprintf("%s, %s, revision %d", plural.Count(s.nodeCount, "node"), plural.Count(s.Services, "Service"),
 			s.Revision),
 	}

@@ -86,7 +86,7 @@ more       -v shows the full tables
 		s := twoNodes()
 		tt.change(&s)
 		if d := cmp.Diff(tt.want,
-			"\n"+written(t, s, controlsocket.Query{Output: controlsocket.OutputText, Width: 60})); d != "" {
+			"\n"+written(t, s, controlsocket.Query{Output: controlsocket.OutputText, TerminalWidth: 60})); d != "" {
 			t.Errorf("%s (-want +got):\n%s", name, d)
 		}
 	}
@@ -96,10 +96,11 @@ func TestOnlyTextForATerminalIsSummarized(t *testing.T) {
 	s := twoNodes()
 	table := written(t, s, controlsocket.Query{Output: controlsocket.OutputText})
 	if strings.Count(table, " ok\n") != 4 ||
-		written(t, s, controlsocket.Query{Output: controlsocket.OutputText, Width: 80, Verbose: true}) != table {
+		written(t, s, controlsocket.Query{Output: controlsocket.OutputText, TerminalWidth: 80, Verbose: true}) != table {
 		t.Errorf("a pipe and -v must get all rows:\n%s", table)
 	}
-	if got := written(t, s, controlsocket.Query{Output: controlsocket.OutputJSON, Width: 80}); !strings.HasPrefix(got,
+	if got := written(t, s,
+		controlsocket.Query{Output: controlsocket.OutputJSON, TerminalWidth: 80}); !strings.HasPrefix(got,
 		"{") {
 		t.Errorf("JSON on a terminal: %s", got)
 	}

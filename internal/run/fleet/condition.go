@@ -73,7 +73,7 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 	case from != conditionRunning && to != conditionRunning:
 		return "", fmt.Errorf("node %s is already %s; bring it back first with `minato node start %s`", name, string(from),
 			name)
-	case !f.cfg.WitnessAddr.IsValid() && !to.isLinkUp(): // with --host, the node's link cannot be taken down
+	case !f.cfg.HostHeartbeatAddr.IsValid() && !to.isLinkUp(): // with --host, the node's link cannot be taken down
 		return "", fmt.Errorf("node %s is this machine itself; stop the cluster with `minato down` instead", name)
 	}
 

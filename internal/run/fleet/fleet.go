@@ -37,10 +37,10 @@ type Config struct {
 	SetLinkUp      func(ctx context.Context, node string, linked bool) error // takes a node's link up or down
 	DialAPI        func(ctx context.Context, from netns.NS) (net.Conn, error)
 
-	// WitnessAddr is the host's address on the node network. The host runs the API server and sends heartbeats, so a node
-	// that misses them knows that it is partitioned. The address is unset if the host itself is the only node.
-	WitnessAddr  netip.Addr
-	HeartbeatKey []byte // signs the heartbeats
+	// HostHeartbeatAddr is the host's address on the node network. The host runs the API server and sends heartbeats, so a
+	// node that misses them knows that it is partitioned. The address is unset if the host itself is the only node.
+	HostHeartbeatAddr netip.Addr
+	HeartbeatKey      []byte // signs the heartbeats
 }
 
 // Fleet is the set of an instance's nodes. It is safe for concurrent use.
@@ -79,14 +79,14 @@ func New(cfg Config, nodes []model.Node) *Fleet {
 			condition: condition(cfg.Conditions[n.Name]),
 			uplink:    newUplink(func(ctx context.Context) (net.Conn, error) { return cfg.DialAPI(ctx, ns) }),
 		}
-		if cfg.WitnessAddr.IsValid() {
+		if cfg.HostHeartbeatAddr.IsValid() {
 			node.Heartbeat = heartbeat.New(heartbeat.Config{
-				Self:     heartbeat.Member{Name: n.Name, Addr: n.Addrs[0]},
-				Key:      cfg.HeartbeatKey,
-				Netns:    ns,
-				Witness:  f.hostHeartbeatMember(),
-				Members:  func() []heartbeat.Member { return f.heartbeatMembers(node.View.Current()) },
-				OnChange: node.setMembership,
+				Self:       heartbeat.Member{Name: n.Name, Addr: n.Addrs[0]},
+				Key:        cfg.HeartbeatKey,
+				Netns:      ns,
+				TieBreaker: f.hostHeartbeatMember(),
+				Members:    func() []heartbeat.Member { return f.heartbeatMembers(node.View.Current()) },
+				OnChange:   node.setMembership,
 			})
 			node.Heartbeat.SetPaused(node.condition == conditionPaused)
 		}
@@ -97,9 +97,9 @@ func New(cfg Config, nodes []model.Node) *Fleet {
 	return f
 }
 
-// AcquireBGPReset takes a lock, so that nodes reset their BGP sessions one at a time. The returned function releases
-// it. See bgp.Config.
-func (f *Fleet) AcquireBGPReset(ctx context.Context) (done func()) {
+// AcquireBGPResetLock takes a lock, so that nodes reset their BGP sessions one at a time. The returned function
+// releases it. See bgp.Config.
+func (f *Fleet) AcquireBGPResetLock(ctx context.Context) (done func()) {
 	select {
 	case f.bgpResetSemaphore <- struct{}{}:
 		return func() { <-f.bgpResetSemaphore }
@@ -120,7 +120,7 @@ func (f *Fleet) Start(run node.StartFunc) {
 	}
 
 	// The host sends heartbeats too, so that each node can tell whether it still reaches the API server.
-	if f.cfg.WitnessAddr.IsValid() {
+	if f.cfg.HostHeartbeatAddr.IsValid() {
 		heartbeats = append(heartbeats, heartbeat.New(heartbeat.Config{
 			Self:    f.hostHeartbeatMember(),
 			Key:     f.cfg.HeartbeatKey,
@@ -132,7 +132,7 @@ func (f *Fleet) Start(run node.StartFunc) {
 
 // hostHeartbeatMember returns the host's heartbeat identity. Its name is reserved, so it cannot collide with a node's.
 func (f *Fleet) hostHeartbeatMember() heartbeat.Member {
-	return heartbeat.Member{Name: "lan", Addr: f.cfg.WitnessAddr}
+	return heartbeat.Member{Name: "lan", Addr: f.cfg.HostHeartbeatAddr}
 }
 
 func (f *Fleet) heartbeatMembers(s *model.Snapshot) []heartbeat.Member {
@@ -153,7 +153,7 @@ func (n *Node) setMembership(m heartbeat.Membership) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.View.SetPeers(m.Peers)
-	n.isHostUnreachable = !m.WitnessReachable
+	n.isHostUnreachable = !m.TieBreakerReachable
 	n.isResumingFromPause = false
 	n.updateConnectivity()
 }

@@ -69,7 +69,7 @@ func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
 	defer cancel()
 
 	err = f.cfg.Board.Wait(waitCtx,
-		f.allComponentsSatisfy(func(e status.Entry) bool { return e.Applied > 0 && e.Error == "" }))
+		f.allComponentsSatisfy(func(e status.Entry) bool { return e.AppliedRevision > 0 && e.Error == "" }))
 	if err != nil && ctx.Err() == nil {
 		p.Printf("  some components have errors (see `minato status`): %s", f.describePending())
 		return nil
@@ -109,14 +109,14 @@ func (f *Fleet) describePending() string {
 		case e.Node == "" || f.IsFrozen(e.Node): // AwaitReady ignores cluster-wide components and frozen nodes
 		case e.Error != "":
 			pending = append(pending, fmt.Sprintf("%s of node %s: %s", e.Component, e.Node, e.Error))
-		case e.Applied == 0:
+		case e.AppliedRevision == 0:
 			pending = append(pending, fmt.Sprintf("%s of node %s", e.Component, e.Node))
 		}
 	}
 
 	for _, finding := range f.cfg.Board.Findings() {
 		if finding.Broken {
-			pending = append(pending, finding.Part+": "+finding.Text)
+			pending = append(pending, finding.Subsystem+": "+finding.Text)
 		}
 	}
 

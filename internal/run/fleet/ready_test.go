@@ -52,8 +52,8 @@ func TestUpSaysWhatItWaitsForAndDoesNotWaitForever(t *testing.T) {
 
 func TestUpNamesABrokenHostWhileItWaits(t *testing.T) {
 	board := new(status.Board)
-	board.SetFindings("host", status.Observation{Part: "host", Text: "a chain drops", Broken: true},
-		status.Observation{Part: "host", Text: "a range overlaps"})
+	board.SetFindings("host", status.Observation{Subsystem: "host", Text: "a chain drops", Broken: true},
+		status.Observation{Subsystem: "host", Text: "a range overlaps"})
 	if got := fleetOn(newFeed(), board).describePending(); !strings.Contains(got, "a chain drops") ||
 		strings.Contains(got, "overlaps") {
 		t.Errorf("it waits for %q", got)

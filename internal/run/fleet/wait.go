@@ -67,7 +67,8 @@ func (f *Fleet) awaitSnapshot(
 
 // awaitRevision waits until every reachable node has applied the revision of s.
 func (f *Fleet) awaitRevision(ctx context.Context, s *model.Snapshot) error {
-	err := f.cfg.Board.Wait(ctx, f.allComponentsSatisfy(func(e status.Entry) bool { return e.Applied >= s.Revision }))
+	err := f.cfg.Board.Wait(ctx,
+		f.allComponentsSatisfy(func(e status.Entry) bool { return e.AppliedRevision >= s.Revision }))
 	if err != nil {
 		return fmt.Errorf("not every node has applied revision %d: %w", s.Revision, context.Cause(ctx))
 	}
@@ -77,7 +78,7 @@ func (f *Fleet) awaitRevision(ctx context.Context, s *model.Snapshot) error {
 // AwaitApplied blocks until every component on every reachable node has applied a revision or reported an error.
 func (f *Fleet) AwaitApplied(ctx context.Context) error {
 	return f.cfg.Board.Wait(ctx,
-		f.allComponentsSatisfy(func(e status.Entry) bool { return e.Applied > 0 || e.Error != "" }))
+		f.allComponentsSatisfy(func(e status.Entry) bool { return e.AppliedRevision > 0 || e.Error != "" }))
 }
 
 // allComponentsSatisfy returns a predicate for status.Board.Wait. The predicate is true once every reachable node has

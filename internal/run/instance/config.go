@@ -110,7 +110,7 @@ func (c Config) checkRanges() error {
 	if len(c.Nodes) == 0 {
 		return fmt.Errorf("the cluster needs at least one node (--nodes 1)")
 	}
-	if c.HostIsNode && c.Publish {
+	if c.HostIsNode && c.PublishPorts {
 		return fmt.Errorf("--publish does not work with --host, whose node has this machine's ports 80 and 443 itself; " +
 			"leave one of them out")
 	}
@@ -168,9 +168,9 @@ func isValidNodeName(s string) bool {
 	return s != "lan" // "lan" is reserved for the network namespace of the bridge
 }
 
-// CheckLoadBalancer verifies that the load balancer ranges lie in the node network and do not overlap. They must not
-// contain the address of the host, a node or a router.
-func (c Config) CheckLoadBalancer(routers []netip.Addr) error {
+// CheckLoadBalancerRanges verifies that the load balancer ranges lie in the node network and do not overlap. They must
+// not contain the address of the host, a node or a router.
+func (c Config) CheckLoadBalancerRanges(routers []netip.Addr) error {
 	type addrOwner struct {
 		addr netip.Addr
 		name string

@@ -313,13 +313,13 @@ type Config struct {
 	// ShutdownGracePeriod caps the grace period of pods when the machine shuts down; zero means
 	// DefaultShutdownGracePeriod.
 	ShutdownGracePeriod time.Duration `json:"shutdownGrace,omitempty"`
-	// Publish also serves the API, HTTP and HTTPS on the host's own addresses, so that `docker run --publish` can reach
-	// them.
-	Publish bool `json:"publish,omitempty"`
+	// PublishPorts also serves the API, HTTP and HTTPS on the host's own addresses, so that `docker run --publish` can
+	// reach them.
+	PublishPorts bool `json:"publish,omitempty"`
 	// LANZone is the DNS zone in which other machines find Ingresses, Gateways and load balancers; empty for none.
 	LANZone string `json:"lanZone,omitempty"`
-	// NetworkPolicy is the enforcement mode. If it is empty, the first start chooses one; see netpol.InitialMode.
-	NetworkPolicy netpol.Mode `json:"networkPolicy,omitempty"`
+	// NetworkPolicyMode is the enforcement mode. If it is empty, the first start chooses one; see netpol.InitialMode.
+	NetworkPolicyMode netpol.Mode `json:"networkPolicy,omitempty"`
 	// KeepDeadConnections leaves the connections to pods on a dead node open.
 	KeepDeadConnections bool `json:"keepDeadConnections,omitempty"`
 }
@@ -394,9 +394,9 @@ const keyLen = 32
 // HeartbeatKey returns the key with which the instance's nodes sign their heartbeats.
 func (i Instance) HeartbeatKey() ([]byte, error) { return i.loadOrCreateKey("heartbeat") }
 
-// MirrorKey returns the key with which containerd authenticates to the image mirror. The mirror needs a key because any
-// local user can connect to it.
-func (i Instance) MirrorKey() ([]byte, error) { return i.loadOrCreateKey("mirror") }
+// ImageMirrorKey returns the key with which containerd authenticates to the image mirror. The mirror needs a key
+// because any local user can connect to it.
+func (i Instance) ImageMirrorKey() ([]byte, error) { return i.loadOrCreateKey("mirror") }
 
 // loadOrCreateKey reads the key for a purpose from the state directory. It generates a new key if the file is missing
 // or damaged.

@@ -416,7 +416,7 @@ func TestTheRangeOfLoadBalancersIsChecked(t *testing.T) {
 		"192.168.3.2-192.168.3.6": "contains 192.168.3.6, the address of the router",
 		"2001:db8::1-2001:db8::2": "is not in the network of the nodes",
 	} {
-		err := home(t, lbRange).CheckLoadBalancer(router)
+		err := home(t, lbRange).CheckLoadBalancerRanges(router)
 		if got := fmt.Sprint(err); (want == "") != (err == nil) || !strings.Contains(got, want) {
 			t.Errorf("%s: %s, want %q", lbRange, got, want)
 		}

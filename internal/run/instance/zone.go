@@ -34,8 +34,8 @@ func ParseZone(text string) (string, error) {
 	return zone + ":" + port, nil
 }
 
-// Zone splits LANZone into name and port, which defaults to 53. Both are zero if there is no zone.
-func (c Config) Zone() (name string, port uint16) {
+// LANZoneNameAndPort splits LANZone into name and port, which defaults to 53. Both are zero if there is no zone.
+func (c Config) LANZoneNameAndPort() (name string, port uint16) {
 	name, text, hasPort := strings.Cut(c.LANZone, ":")
 	if name != "" && !hasPort {
 		return name, 53
@@ -47,7 +47,7 @@ func (c Config) Zone() (name string, port uint16) {
 // checkZone rejects a LAN zone that overlaps the cluster domain or a reverse zone, which only the cluster DNS may
 // answer.
 func (c Config) checkZone() error {
-	zone, _ := c.Zone()
+	zone, _ := c.LANZoneNameAndPort()
 	for _, other := range []string{strings.ToLower(c.ClusterDomain), "in-addr.arpa", "ip6.arpa"} {
 		if strings.HasSuffix("."+zone, "."+other) || strings.HasSuffix("."+other, "."+zone) {
 			return fmt.Errorf("--lan-zone %s overlaps %s, which the cluster's DNS answers; choose another zone", zone, other)

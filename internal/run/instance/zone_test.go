@@ -30,7 +30,7 @@ func TestTheZoneIsANameWithAnOptionalPortOutsideTheClustersNames(t *testing.T) {
 		if err == nil {
 			c, err = c.Complete(1)
 		}
-		name, port := c.Zone()
+		name, port := c.LANZoneNameAndPort()
 		got := fmt.Sprint(name, " ", port)
 		if err == nil && got != want || err != nil && !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%q: got %q, %v; want %q", text, got, err, want)

@@ -177,16 +177,18 @@ func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Boar
 		}
 
 		board.SetFindings("machine", status.Observation{
-			Part:   "network",
-			Broken: true,
-			Text:   fmt.Sprintf("the node waits for its address %v: %v", node.Addrs, err),
+			Subsystem: "network",
+			Broken:    true,
+			Text:      fmt.Sprintf("the node waits for its address %v: %v", node.Addrs, err),
 		})
 	}
 }
 
-// NewNeighbors returns a prober for other machines on the networks of hostAddrs. The prober calls onChange with the
-// addresses that those machines use.
-func NewNeighbors(hostAddrs []netip.Addr, onChange func(map[netip.Addr]string), log *slog.Logger) *neighbours.Prober {
+// NewNeighborProber returns a prober for other machines on the networks of hostAddrs. The prober calls onChange with
+// the addresses that those machines use.
+func NewNeighborProber(
+	hostAddrs []netip.Addr, onChange func(map[netip.Addr]string), log *slog.Logger,
+) *neighbours.Prober {
 	return neighbours.New(neighbours.Config{
 		OnChange: onChange,
 		Log:      log,

@@ -69,7 +69,7 @@ func parseFrontendParams(params url.Values) (f explain.Frontend, client netip.Ad
 	}
 
 	f.Protocol = model.Protocol(protocol)
-	f.NodePort = params.Get("nodePort") == "true"
+	f.IsNodePort = params.Get("nodePort") == "true"
 	if f.Addr, err = netip.ParseAddrPort(params.Get("address")); err != nil {
 		return f, client, err
 	}
@@ -90,7 +90,9 @@ func (p *Process) poolConfig(includeBGP bool) *report.Pools {
 	}
 
 	s := p.Node.Snapshot()
-	withheld := func(p model.Pool) bool { return p.Object.Kind == "IPAddressPool" || (p.Advertised && !includeBGP) }
+	withheld := func(p model.Pool) bool {
+		return p.Object.Kind == "IPAddressPool" || (p.RestrictedByAdvertisements && !includeBGP)
+	}
 	lb := s.LoadBalancing
 	if lb == nil || len(lb.Pools) == 0 || slices.ContainsFunc(lb.Pools, withheld) {
 		return nil

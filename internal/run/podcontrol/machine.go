@@ -17,8 +17,8 @@ import (
 )
 
 // readKernelSettings reads the node's kernel settings that affect Services.
-func (p *Process) readKernelSettings() (settings report.Machine, err error) {
-	settings.Proxy = *p.Proxy
+func (p *Process) readKernelSettings() (settings report.NodeNetwork, err error) {
+	settings.ProxySettings = *p.ProxySettings
 	if settings.KubeProxyRules, err = kubeproxy.FindLeftovers(p.Node.Netns()); err != nil {
 		return settings, fmt.Errorf("look for rules of kube-proxy: %w", err)
 	}

@@ -166,7 +166,7 @@ func (g gaugeWriter) writeLoadBalancerAddrs(r report.Pod) {
 		labels := []string{"pool", p.Name, "family", p.Family()}
 		g.set("minato_pool_addresses", "Addresses that a pool can give.", float64(p.Size), labels...)
 		g.set("minato_pool_addresses_used", "Addresses of a pool that Services have.", float64(p.Used), labels...)
-		g.set("minato_services_without_address", "Services that wait for an address of a pool.", float64(p.Waiting),
+		g.set("minato_services_without_address", "Services that wait for an address of a pool.", float64(p.WaitingServices),
 			labels...)
 	}
 }

@@ -33,13 +33,13 @@ type Process struct {
 	ProxyService model.ServiceName // the Service that exposes the Ingress pods
 	Standby      bool              // a newer agent has taken over the node
 	CheckReady   func() error      // returns an error until the initial sync is complete
-	APIDenials   *kube.APIErrors
+	APIErrors    *kube.APIErrors
 
 	Node           *node.Node // nil while the process does not serve
 	Board          *status.Board
 	IsLeader       *atomic.Bool
 	UsesController bool                     // a controller pod does the leader's work
-	Proxy          *model.KubeProxySettings // nil if the proxy component is disabled
+	ProxySettings  *model.KubeProxySettings // nil if the proxy component is disabled
 	// SendsHeartbeats reports whether an agent sends heartbeats now.
 	SendsHeartbeats func() bool
 }
@@ -157,5 +157,5 @@ func (s *Server) handleFlows(ctx context.Context, q controlsocket.Query, w io.Wr
 
 	// End the list with an EventEnd record. If there were no flows, the CLI prints the record's Reason instead.
 	svc := p.Node.Snapshot().Service(filter)
-	return json.NewEncoder(w).Encode(flows.Flow{Event: report.EventEnd, Reason: printer.EmptyListMessage(svc)})
+	return json.NewEncoder(w).Encode(flows.Flow{Event: report.EventEndOfFlows, Reason: printer.EmptyListMessage(svc)})
 }

@@ -42,10 +42,10 @@ func (p *Process) buildReport() report.Pod {
 	addProblem(notReadyProblemName, readyErr)
 
 	// Rejected credentials are a problem; other rejected requests are only a warning.
-	if p.APIDenials != nil {
-		addProblem("no connection to the API", p.APIDenials.UnreachableErr())
-		authErr := p.APIDenials.AuthErr()
-		apiErr := p.APIDenials.Err()
+	if p.APIErrors != nil {
+		addProblem("no connection to the API", p.APIErrors.UnreachableErr())
+		authErr := p.APIErrors.AuthErr()
+		apiErr := p.APIErrors.Err()
 		switch {
 		case readyErr != nil: // the pod is already reported as not ready
 		case authErr != nil:
@@ -63,7 +63,7 @@ func (p *Process) buildReport() report.Pod {
 	r.Leader = p.IsLeader.Load()
 	r.HasController = p.UsesController
 	r.Revision = snapshot.Revision
-	r.Services = snapshot.ServiceCount()
+	r.NumServices = snapshot.ServiceCount()
 
 	for _, c := range report.ComponentStatuses(p.Board, snapshot) {
 		switch {
@@ -143,12 +143,12 @@ func isLeaderComponent(component string) bool {
 func (p *Process) announcedAddresses() (rows []report.Address) {
 	for _, a := range p.Node.AnnouncedAddrs() {
 		rows = append(rows, report.Address{
-			Address:   a.Addr,
-			Services:  model.Strings(a.Services),
-			Node:      p.Node.Name(),
-			Needed:    true,
-			Announced: a.Problem == "",
-			Reason:    cmp.Or(a.Problem, a.Warning),
+			Address:         a.Addr,
+			Services:        model.Strings(a.Services),
+			Node:            p.Node.Name(),
+			MustBeAnnounced: true,
+			Announced:       a.Problem == "",
+			Reason:          cmp.Or(a.Problem, a.Warning),
 		})
 	}
 	return rows

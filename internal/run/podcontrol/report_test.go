@@ -28,7 +28,7 @@ func TestRejectedCredentialsAreAFaultOfAPodThatStaysReady(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := Process{APIDenials: &servers.Errors}
+	p := Process{APIErrors: &servers.Errors}
 	for _, step := range []struct {
 		status           int64
 		faults, warnings int

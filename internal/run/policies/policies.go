@@ -204,7 +204,7 @@ func (e *Enforcer) expandProxyRules() {
 	listeners := netpol.NewProxyListeners(proxyPods, e.podIndex.namespaceLabels)
 	if !reflect.DeepEqual(listeners, e.proxyListeners) {
 		for name, p := range e.knownPolicies {
-			if !reflect.DeepEqual(listeners.Expand(*p), e.proxyListeners.Expand(*p)) {
+			if !reflect.DeepEqual(listeners.AddListenerRules(*p), e.proxyListeners.AddListenerRules(*p)) {
 				e.pendingPolicies[name] = p
 			}
 		}
@@ -213,7 +213,7 @@ func (e *Enforcer) expandProxyRules() {
 
 	for name, p := range e.pendingPolicies {
 		if p != nil {
-			e.pendingPolicies[name] = new(listeners.Expand(*p))
+			e.pendingPolicies[name] = new(listeners.AddListenerRules(*p))
 		}
 	}
 }

@@ -18,9 +18,9 @@ import (
 
 const statusRowName = "network policies"
 
-// Engine returns the enforcement state that `minato explain` needs.
-func (e *Enforcer) Engine() *netpol.EngineState {
-	engine := &netpol.EngineState{Mode: e.cfg.Mode, Proxy: netpol.ProxyPodsWithListeners(e.cfg.Source.Current())}
+// EngineState returns the enforcement state that `minato explain` needs.
+func (e *Enforcer) EngineState() *netpol.EngineState {
+	engine := &netpol.EngineState{Mode: e.cfg.Mode, ProxyPods: netpol.ProxyPodsWithListeners(e.cfg.Source.Current())}
 	for name := range e.QuarantinedPolicies() {
 		engine.FailClosedPolicies = append(engine.FailClosedPolicies, name.String())
 	}
@@ -28,10 +28,10 @@ func (e *Enforcer) Engine() *netpol.EngineState {
 	return engine
 }
 
-func (e *Enforcer) Count() int { return e.policies.Len() }
+func (e *Enforcer) PolicyCount() int { return e.policies.Len() }
 
-// Warning returns a warning if the cluster has policies but the mode does not enforce them, and "" otherwise.
-func (e *Enforcer) Warning() string {
+// ModeWarning returns a warning if the cluster has policies but the mode does not enforce them, and "" otherwise.
+func (e *Enforcer) ModeWarning() string {
 	if e.policies.Len() == 0 {
 		return ""
 	}
@@ -71,8 +71,8 @@ func (r *reporter) publishFindings(ctx context.Context, err error) (idle bool) {
 		r.lastLoggedErr = ""
 	} else {
 		findings = append(findings, status.Observation{
-			Part:   statusRowName,
-			Broken: true,
+			Subsystem: statusRowName,
+			Broken:    true,
 			Text: "cannot apply the changes: " + err.Error() +
 				"; to do without NetworkPolicies, run `minato up --replace --network-policy off`",
 		})
@@ -82,8 +82,8 @@ func (r *reporter) publishFindings(ctx context.Context, err error) (idle bool) {
 		}
 	}
 
-	if text := r.Warning(); text != "" {
-		findings = append(findings, status.Observation{Part: statusRowName, Text: text})
+	if text := r.ModeWarning(); text != "" {
+		findings = append(findings, status.Observation{Subsystem: statusRowName, Text: text})
 	}
 
 	r.cfg.Board.SetFindings(statusRowName, append(findings, r.reportOversizedPolicies()...)...)
@@ -108,7 +108,7 @@ func (r *reporter) reportOversizedPolicies() (findings []status.Observation) {
 	r.events.Replace(statusRowName, 0, problems)
 	slices.Sort(texts)
 	for _, text := range plural.Truncate(texts, 3) {
-		findings = append(findings, status.Observation{Part: statusRowName, Text: text})
+		findings = append(findings, status.Observation{Subsystem: statusRowName, Text: text})
 	}
 	return findings
 }
@@ -130,7 +130,7 @@ func (e *Enforcer) publishEngineState(ctx context.Context) {
 		// Without policies, engine stays nil, which removes the annotation.
 		var engine *netpol.EngineState
 		if e.policies.Len() > 0 {
-			engine = e.Engine()
+			engine = e.EngineState()
 		}
 
 		// Any update of the Service may have removed the annotation, so write it again then.
@@ -140,7 +140,7 @@ func (e *Enforcer) publishEngineState(ctx context.Context) {
 			continue
 		}
 
-		if dnsService != nil && e.cfg.PublishPolicyEngine(ctx, engine) == nil {
+		if dnsService != nil && e.cfg.PublishNetworkPolicyState(ctx, engine) == nil {
 			published = engine
 			publishedOn = dnsService
 		} else {

@@ -36,7 +36,7 @@ type Ports struct {
 // Open opens the listeners. It runs before the network starts, so that a port conflict leaves the host unchanged. It
 // binds each host address separately, because the wildcard address would also claim these ports on the node network.
 func (p *Ports) Open(cfg instance.Config) error {
-	if !cfg.Publish {
+	if !cfg.PublishPorts {
 		return nil
 	}
 
@@ -127,8 +127,8 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 		var findings []status.Observation
 		if err != nil {
 			findings = append(findings, status.Observation{
-				Part: "host",
-				Text: "the last connection to a published port reached no Ingress: " + err.Error(),
+				Subsystem: "host",
+				Text:      "the last connection to a published port reached no Ingress: " + err.Error(),
 			})
 		}
 		failed := err != nil

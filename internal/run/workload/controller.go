@@ -17,7 +17,7 @@ import (
 // for it. The pod uses the host network, because it may be needed before the CNI plugin is ready.
 type ControllerConfig struct {
 	NodeName       string
-	Dir            agentsecret.Dir
+	SecretDir      agentsecret.Dir
 	HeartbeatKey   []byte                       // if empty, the key in the agents' Secret is kept or generated
 	Pools          *source.LoadBalancerDefaults // nil if the loadbalancer component is disabled
 	CRDManifest    string                       // CRDs to create if they are missing
@@ -62,5 +62,5 @@ func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
 			return nil
 		})
 	}
-	return components, kube.WatchOptions{LoadBalancing: pools != nil}
+	return components, kube.WatchOptions{WatchLoadBalancing: pools != nil}
 }

@@ -93,7 +93,7 @@ func (w *workload) runGatewayStatusWriter(ctx context.Context) error {
 		GatewayClass:        w.Ingress.Class,
 		ProxyService:        w.Ingress.Service,
 		Changed:             w.targetPortsChanged,
-		HasServiceProxy:     gateway.AgentsProxyServices(w.AgentNamespace),
+		HasServiceProxy:     gateway.AgentsReplaceKubeProxy(w.AgentNamespace),
 		LoadBalancerClass:   w.Ingress.LoadBalancerClass,
 		ListensOnTargetPort: func(_ string, port uint16) (bool, bool) { return w.pod.Node().ServesTargetPort(port) },
 	}

@@ -63,9 +63,9 @@ type Config struct {
 
 // DNSConfig configures a DNS pod.
 type DNSConfig struct {
-	AllowedClients []netip.Prefix // clients allowed besides nodes and pods; empty allows all
-	NamesFile      string         // file that keeps the DNS records across restarts; empty for none
-	ClaimQueries   bool           // label the pod so that the cluster's DNS Service selects it
+	AllowedClients     []netip.Prefix // clients allowed besides nodes and pods; empty allows all
+	NamesFile          string         // file that keeps the DNS records across restarts; empty for none
+	LabelForDNSService bool           // label the pod so that the cluster's DNS Service selects it
 
 	WatchPods bool // needed for the Corefile option "pods verified"
 }
@@ -130,9 +130,9 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	}
 
 	servers := &kube.APIServers{Log: w.Log}
-	servers.SetKnown(w.APIServers)
+	servers.SetKnownServers(w.APIServers)
 	if w.Controller != nil {
-		servers.ExtraServers = w.Controller.Dir.ReadAPIServers
+		servers.ExtraServers = w.Controller.SecretDir.ReadAPIServers
 	}
 
 	client, err := servers.NewClient(w.Kubeconfig)
@@ -169,22 +169,22 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 
 	// Add the parts that depend on the kind of workload, and choose the objects that it needs to watch.
 	var watchOpts kube.WatchOptions
-	process := podcontrol.Process{Board: w.api.Board, APIDenials: &servers.Errors, IsLeader: &w.isLeader}
+	process := podcontrol.Process{Board: w.api.Board, APIErrors: &servers.Errors, IsLeader: &w.isLeader}
 	switch {
 	case w.Controller != nil:
 		process.Components, watchOpts = w.addController(&nodeCfg)
 	case w.DNS != nil:
 		process.Components = []string{report.ComponentDNS}
-		watchOpts = kube.WatchOptions{DNS: true, SkipNodes: len(w.DNS.AllowedClients) == 0}
+		watchOpts = kube.WatchOptions{WatchDNS: true, SkipNodes: len(w.DNS.AllowedClients) == 0}
 		err = w.addDNS(&nodeCfg)
 	default:
 		process.Components = []string{report.ComponentIngress}
 		process.IngressClass = w.Ingress.Class
 		process.ProxyService = w.Ingress.Service
 		watchOpts = kube.WatchOptions{
-			Ingresses: true,
-			Gateways:  w.Ingress.EnableGatewayAPI,
-			SkipNodes: !w.Ingress.UseHostPorts,
+			WatchIngresses: true,
+			WatchGateways:  w.Ingress.EnableGatewayAPI,
+			SkipNodes:      !w.Ingress.UseHostPorts,
 		}
 		w.addIngress(&nodeCfg, limits)
 		w.Run("free memory", heap.ReleaseWhenIdle) // syncing thousands of routes leaves a lot of garbage
@@ -199,7 +199,7 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	}
 
 	w.Run("source", func(ctx context.Context) error {
-		if watchOpts.LoadBalancing { // also resolve the API servers' addresses, so that no Service is allocated one
+		if watchOpts.WatchLoadBalancing { // also resolve the API servers' addresses, so that no Service is allocated one
 			api := kube.APIAddrResolver{
 				Client:             client,
 				Builder:            w.snapshotBuilder,
@@ -292,7 +292,7 @@ func (w *workload) addDNS(c *node.Config) (err error) {
 	}
 	if w.DNS.WatchPods {
 		pods := new(kube.PodIPWatcher)
-		cfg.PodExists = pods.Has
+		cfg.PodExists = pods.HasPodIP
 		cfg.PodsSynced = pods.Synced
 		w.Run("pod addresses", func(ctx context.Context) error {
 			pods.Run(ctx, w.api.Client)
@@ -303,7 +303,7 @@ func (w *workload) addDNS(c *node.Config) (err error) {
 	w.dns, err = node.NewDNS(cfg)
 	c.DNS = w.dns
 	w.clientCount = w.dns.RequestCount
-	if w.DNS.ClaimQueries {
+	if w.DNS.LabelForDNSService {
 		c.CheckReady = w.startDNSPodLabeling()
 	}
 	return err
@@ -347,8 +347,8 @@ func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
 		GracePeriod:       requestGracePeriod,
 		Pod:               &proxy.PodConfig{ProxyService: ingress.Service},
 		OnListenChange:    w.targetPortsChanged.Notify,
-		Budget:            limits.Budget,
-		OnFailure:         w.api.RecordRequestFailure,
+		ConnectionBudget:  limits.Budget,
+		OnBackendFailure:  w.api.RecordRequestFailure,
 	}
 	if ingress.UseHostPorts {
 		c.Ingress.Pod.SourceRangesService = ingress.Service

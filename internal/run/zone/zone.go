@@ -47,7 +47,7 @@ type Server struct {
 // Start starts the DNS server, and returns after its first attempt to listen. A port that is in use is shown on the
 // status board but is not an error, because the cluster works without the zone.
 func (z *Server) Start(p *lifecycle.Process, timeout time.Duration) error {
-	name, _ := z.Settings.Zone()
+	name, _ := z.Settings.LANZoneNameAndPort()
 	if name == "" {
 		return nil
 	}
@@ -125,7 +125,7 @@ func (z *Server) recordContestedNames(owners map[string]string) {
 	if len(owners) > 0 {
 		name := slices.Min(slices.Collect(maps.Keys(owners)))
 		findings = append(findings, status.Observation{
-			Part: "dns",
+			Subsystem: "dns",
 			Text: fmt.Sprintf("several namespaces ask for the name %s, "+
 				"and DNS answers for namespace %s; choose another name in the others", name, owners[name]),
 		})
@@ -176,7 +176,7 @@ func (z *Server) serve(ctx context.Context, onAttempt func()) error {
 // reconcileListeners starts missing servers, and stops the servers on addresses that the host no longer has. It returns
 // a problem for each address on which it cannot listen. If a server fails later, it calls fail.
 func (z *Server) reconcileListeners(ctx context.Context, fail func(error)) (problems []status.Observation) {
-	name, port := z.Settings.Zone()
+	name, port := z.Settings.LANZoneNameAndPort()
 	addrs := z.listenAddrs()
 	for a, stop := range z.stopByAddr {
 		if !slices.Contains(addrs, a) {
@@ -205,9 +205,9 @@ func (z *Server) reconcileListeners(ctx context.Context, fail func(error)) (prob
 		}
 		if err != nil {
 			problems = append(problems, status.Observation{
-				Part:   "dns",
-				Broken: true,
-				Text:   fmt.Sprintf("the zone %s is not served at %s: %v", name, netip.AddrPortFrom(a, port), err),
+				Subsystem: "dns",
+				Broken:    true,
+				Text:      fmt.Sprintf("the zone %s is not served at %s: %v", name, netip.AddrPortFrom(a, port), err),
 			})
 			continue
 		}

@@ -73,7 +73,7 @@ func (p planner) planSnapshot(s *model.Snapshot) model.Planner {
 // affectsAllocation reports whether changes can alter the allocation of load balancer addresses.
 func affectsAllocation(changes model.Changes) bool {
 	inputsDiffer := func(c model.ServiceChange) bool { return !ipam.SameAllocationInputs(c.Old, c.New) }
-	return changes.Nodes || changes.LoadBalancing || slices.ContainsFunc(changes.Services, inputsDiffer)
+	return changes.NodesChanged || changes.LoadBalancingChanged || slices.ContainsFunc(changes.Services, inputsDiffer)
 }
 
 // planAnnouncements plans the load balancer announcements. If the node has BGP peers, it also plans the changed routes.

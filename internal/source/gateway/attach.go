@@ -66,7 +66,7 @@ func (j *resolveJob) resolveRoute() (*model.Route, []model.ObjectRef) {
 
 	// With TakeOverAll, minato also analyzes the routes of other controllers, but checks them less strictly.
 	isMinatoParent := func(p model.RouteParent) bool { return isMinatoGateway(j.snapshot.Gateway(p.Gateway)) }
-	j.isForOtherController = j.TakeOverAll && !slices.ContainsFunc(route.Parents, isMinatoParent)
+	j.isForOtherController = j.AnalyzeAllGateways && !slices.ContainsFunc(route.Parents, isMinatoParent)
 
 	routeFindings := ptr.Deref(j.route.findings, findings{})
 	// Clip the slice, so that the resolver's appends cannot modify the findings stored with the route.

@@ -184,7 +184,7 @@ func (r *ruleReader) readPathModifier(api *v1.HTTPPathModifier, matches []model.
 	case slices.ContainsFunc(matches, isNotPrefix):
 		r.failUnsupported("ReplacePrefixMatch needs matches of the type PathPrefix")
 	default:
-		change = model.PathModifier{Prefix: true, Value: *api.ReplacePrefixMatch}
+		change = model.PathModifier{ReplacePrefixOnly: true, Value: *api.ReplacePrefixMatch}
 	}
 
 	// The new path may lack its leading slash or be empty, so add the slash for the check.
@@ -194,17 +194,17 @@ func (r *ruleReader) readPathModifier(api *v1.HTTPPathModifier, matches []model.
 
 func (r *ruleReader) readMirror(api *v1.HTTPRequestMirrorFilter) model.RouteMirror {
 	mirror := model.RouteMirror{
-		Backend: r.readBackend(v1.BackendRef{BackendObjectReference: api.BackendRef}, nil, nil),
-		Weight:  int(ptr.Deref(api.Percent, 100)),
-		Total:   100,
+		Backend:     r.readBackend(v1.BackendRef{BackendObjectReference: api.BackendRef}, nil, nil),
+		Weight:      int(ptr.Deref(api.Percent, 100)),
+		WeightTotal: 100,
 	}
 	if api.Fraction != nil {
 		mirror.Weight = int(api.Fraction.Numerator)
-		mirror.Total = int(ptr.Deref(api.Fraction.Denominator, 100))
+		mirror.WeightTotal = int(ptr.Deref(api.Fraction.Denominator, 100))
 	}
 
-	if mirror.Total < 1 || mirror.Weight < 0 || mirror.Weight > mirror.Total {
-		r.failUnsupported("a mirror cannot get %d of %d requests", mirror.Weight, mirror.Total)
+	if mirror.WeightTotal < 1 || mirror.Weight < 0 || mirror.Weight > mirror.WeightTotal {
+		r.failUnsupported("a mirror cannot get %d of %d requests", mirror.Weight, mirror.WeightTotal)
 	}
 	return mirror
 }
@@ -224,13 +224,13 @@ func (r *ruleReader) readExternalAuth(api *v1.HTTPExternalAuthFilter, afterHeade
 	// Keep a trailing slash in Prefix, as Envoy does. The auth server Authelia reads the client's path from whatever
 	// follows the prefix.
 	filter := &model.AuthFilter{
-		Prefix:            httpConfig.Path,
+		PathPrefix:        httpConfig.Path,
 		AfterHeaderFilter: afterHeaderFilter,
 		Headers:           append([]string{"Authorization"}, httpConfig.AllowedRequestHeaders...),
 		MaxBody:           int64(ptr.Deref(api.ForwardBody, v1.ForwardBodyConfig{}).MaxSize),
 	}
 
-	r.checkPath(cmp.Or(filter.Prefix, "/"))
+	r.checkPath(cmp.Or(filter.PathPrefix, "/"))
 	for _, name := range slices.Concat(filter.Headers, httpConfig.AllowedResponseHeaders) {
 		if !isValidHeaderName(name) || strings.Contains(name, "*") {
 			r.failUnsupported("%q in the filter ExternalAuth is not the name of a header", name)

@@ -130,7 +130,7 @@ func (j *resolveJob) resolveGateway() *model.Gateway {
 
 	// If minato does not serve the Gateway, just record why. Routes that refer to the Gateway, or to one of its
 	// ListenerSets, show that reason.
-	g.Served = g.Served || j.TakeOverAll
+	g.Served = g.Served || j.AnalyzeAllGateways
 	if !g.Served {
 		for _, v := range append(listenerSets, j.vertex) {
 			j.setParent(v, &routeParent{gateway: name, unservedReason: unservedReason(g)})
@@ -140,7 +140,7 @@ func (j *resolveJob) resolveGateway() *model.Gateway {
 	}
 
 	// With TakeOverAll, minato also analyzes the Gateways of other controllers, but checks them less strictly.
-	j.isForOtherController = j.TakeOverAll && !isMinatoGateway(g)
+	j.isForOtherController = j.AnalyzeAllGateways && !isMinatoGateway(g)
 	refusal := j.readGatewaySettings(g, class)
 	gatewayListeners := j.resolveListeners(g, listenerSets, refusal)
 

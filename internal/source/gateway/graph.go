@@ -34,15 +34,15 @@ type Cluster struct {
 	CAs              func(configMap model.ObjectName) (der [][]byte, problem string)
 	NamespaceLabels  func(namespace string) map[string]string
 	// Parameters returns the ConfigMap of a parametersRef. loaded is false while it is still being fetched.
-	Parameters func(configMap model.ObjectName) (_ nginx.ParameterMap, loaded bool)
+	Parameters func(configMap model.ObjectName) (_ nginx.ParametersConfigMap, loaded bool)
 	// HasUDPStream reports whether an entry of the udp-services ConfigMap occupies this UDP port on the proxy pods.
 	HasUDPStream func(udpPort uint16) bool
 
 	// Class restricts the Graph to one of minato's GatewayClasses. If it is empty, all of them are served.
 	Class string
-	// TakeOverAll serves every Gateway, and treats missing certificates and CAs as valid. It is used to analyze clusters
-	// and manifest files, whose Secrets are not available.
-	TakeOverAll bool
+	// AnalyzeAllGateways serves every Gateway, and treats missing certificates and CAs as valid. It is used to analyze
+	// clusters and manifest files, whose Secrets are not available.
+	AnalyzeAllGateways bool
 }
 
 // Graph resolves the references between Gateway API objects, and tracks their dependencies. Create one with NewGraph.
@@ -277,7 +277,7 @@ func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 	}
 
 	for ref, status := range g.changedStatuses {
-		out.Reported, _ = putIfChanged(out.Reported, ref, status)
+		out.ReportedStatuses, _ = putIfChanged(out.ReportedStatuses, ref, status)
 	}
 
 	// Update the set of ConfigMaps that at least one object still depends on.

@@ -179,11 +179,11 @@ func (r *ruleReader) addValueMatch(matches *[]model.ValueMatch, name, value, kin
 // and returns nil. name is the header or query parameter being matched, or empty for a path.
 func (r *ruleReader) compileRegex(name, expression string) *regexp.Regexp {
 	// The size limit applies to the sum of all regular expressions in the route.
-	if r.regexSize <= regexsize.Max {
+	if r.regexSize <= regexsize.MaxPerObject {
 		r.regexSize += regexsize.Estimate(expression)
 	}
-	if r.regexSize > regexsize.Max {
-		r.failUnsupported("the regular expressions of the route have more than %d steps together", regexsize.Max)
+	if r.regexSize > regexsize.MaxPerObject {
+		r.failUnsupported("the regular expressions of the route have more than %d steps together", regexsize.MaxPerObject)
 		return nil
 	}
 

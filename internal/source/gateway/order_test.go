@@ -69,7 +69,7 @@ func planText(p *route.Plan) string {
 			continue
 		}
 		for l := range port.Listeners.All() {
-			line := fmt.Sprint(port.Number, port.Owner, port.PublicPort, port.TLS, l.Spec.Ref, len(l.Spec.Certificates))
+			line := fmt.Sprint(port.Number, port.Gateway, port.PublicPort, port.TLS, l.Spec.Ref, len(l.Spec.Certificates))
 			for h := range l.Hosts.All() { // the routes of this world have no hostnames, so there is one at most
 				line += fmt.Sprint(h.AllRules())
 			}
@@ -85,7 +85,7 @@ func planText(p *route.Plan) string {
 
 func TestTheResultDoesNotDependOnTheOrderOfChanges(t *testing.T) {
 	world, served := versions(t), 0
-	for seed := range testenv.Rounds(uint64(4)) {
+	for seed := range testenv.PropertyTestRounds(uint64(4)) {
 		random, b, plan := rand.New(rand.NewPCG(seed, 0)), source.NewBuilder(), route.New(model.EmptySnapshot())
 		documents := make([]string, len(world))
 		for step := range 150 {
@@ -108,7 +108,7 @@ func TestTheResultDoesNotDependOnTheOrderOfChanges(t *testing.T) {
 			}
 		}
 	}
-	if served < testenv.Rounds(60) {
+	if served < testenv.PropertyTestRounds(60) {
 		t.Errorf("only %d states had a route in a port, so the test shows little", served)
 	}
 }

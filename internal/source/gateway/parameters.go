@@ -14,7 +14,7 @@ import (
 
 // parameterSources collects the ConfigMaps that the parametersRefs of a GatewayClass and a Gateway refer to.
 type parameterSources struct {
-	configMaps  []nginx.ParameterMap
+	configMaps  []nginx.ParametersConfigMap
 	isLoading   bool     // at least one of the ConfigMaps is still being fetched
 	invalidRefs problems // parametersRefs with a wrong kind or an invalid name
 }
@@ -29,7 +29,7 @@ func IsInvalidName(n model.ObjectName) bool {
 
 // addConfigMap looks up the target of a parametersRef, and returns the new entry so that the caller can adjust it. It
 // returns nil if the reference is invalid.
-func (p *parameterSources) addConfigMap(j *resolveJob, target model.ObjectRef) *nginx.ParameterMap {
+func (p *parameterSources) addConfigMap(j *resolveJob, target model.ObjectRef) *nginx.ParametersConfigMap {
 	if target.Kind != KindConfigMap || IsInvalidName(target.ObjectName) {
 		p.invalidRefs.add(problemf(v1.GatewayReasonInvalidParameters, "minato does not read %s; let parametersRef name a "+
 			`ConfigMap, with the group "" and, in a GatewayClass, with its namespace`, target))
@@ -137,7 +137,7 @@ func (j *resolveJob) readParameters(g *model.Gateway, ref *v1.LocalParametersRef
 
 // restrictTenantKeys marks the Gateway's ConfigMap as owned by a tenant, which limits the keys that it may set. If
 // other namespaces may attach routes to the Gateway, the keys for trusted proxies are ignored too.
-func (j *resolveJob) restrictTenantKeys(configMap *nginx.ParameterMap) {
+func (j *resolveJob) restrictTenantKeys(configMap *nginx.ParametersConfigMap) {
 	configMap.TenantOwned = true
 	if j.allowsOtherNamespaces() {
 		configMap.Ignored = append(configMap.Ignored, nginx.IgnoredKeys{

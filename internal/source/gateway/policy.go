@@ -63,7 +63,7 @@ func (j *resolveJob) resolvePolicy() (*model.BackendTLSPolicy, *backendTLS) {
 	}
 
 	isMinatoAncestor := func(name model.ObjectName) bool { return isMinatoGateway(j.snapshot.Gateway(name)) }
-	j.isForOtherController = j.TakeOverAll && !slices.ContainsFunc(policy.Ancestors, isMinatoAncestor)
+	j.isForOtherController = j.AnalyzeAllGateways && !slices.ContainsFunc(policy.Ancestors, isMinatoAncestor)
 
 	trust, unresolved, invalid := j.readBackendTrust()
 	policy.Conditions = model.Conditions{j.acceptedCondition(), j.resolvedRefsCondition(unresolved)}

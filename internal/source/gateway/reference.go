@@ -60,7 +60,7 @@ func (j *resolveJob) lookupCertificate(from model.ObjectRef, api v1.SecretObject
 
 	j.dependOn(to)
 	cert, why := j.Certificate(to.ObjectName)
-	if cert == nil && !j.TakeOverAll {
+	if cert == nil && !j.AnalyzeAllGateways {
 		return nil, problemf(invalidReason, "%s cannot be used: %s", to, why)
 	}
 	return cert, nil
@@ -97,7 +97,7 @@ func (j *resolveJob) lookupCAConfigMap(to model.ObjectRef, wrongKindReason strin
 
 	j.dependOn(to)
 	der, why := j.CAs(to.ObjectName)
-	if len(der) == 0 && !j.TakeOverAll {
+	if len(der) == 0 && !j.AnalyzeAllGateways {
 		return nil, problemf(invalid, "%s cannot be used: %s", to, why)
 	}
 	return der, nil

@@ -51,7 +51,7 @@ type thirdPartySpec struct {
 // readThirdPartyPolicy converts an object of one of ThirdPartyKinds, and returns nil for any other kind. A policy whose
 // targets cannot be decoded is assumed to target all Gateways and routes in its namespace.
 func readThirdPartyPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *thirdPartyPolicy {
-	i := slices.IndexFunc(model.ThirdPartyKinds(), func(k model.ThirdPartyKind) bool { return k.Name == ref.Kind })
+	i := slices.IndexFunc(model.ThirdPartyKinds(), func(k model.ThirdPartyPolicyKind) bool { return k.Name == ref.Kind })
 	if i < 0 {
 		return nil
 	}
@@ -60,10 +60,12 @@ func readThirdPartyPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *th
 
 	// Some kinds restrict access only if one of the spec fields in kind.Fields, such as "oidc", is enabled. If none is
 	// enabled, return a policy without targets, which affects nothing.
-	enabled := slices.DeleteFunc(strings.Fields(kind.Fields), func(field string) bool { return !isFieldEnabled(u, field) })
+	enabled := slices.DeleteFunc(strings.Fields(kind.RestrictingFields), func(field string) bool {
+		return !isFieldEnabled(u, field)
+	})
 	if len(enabled) > 0 {
 		policy.description += " (" + strings.Join(enabled, ", ") + ")"
-	} else if kind.Fields != "" {
+	} else if kind.RestrictingFields != "" {
 		return policy
 	}
 

@@ -173,7 +173,7 @@ func applyUnhandledAnnotations(ing *model.Ingress, annotations map[string]string
 			ignored = append(ignored, key)
 		case intentRestrictPaths, intentRestrictHosts:
 			protection.Annotations = append(protection.Annotations, key)
-			protection.CoversHosts = protection.CoversHosts || intent == intentRestrictHosts
+			protection.CoversWholeHosts = protection.CoversWholeHosts || intent == intentRestrictHosts
 		default:
 			if forController {
 				ignored = append(ignored, key)

@@ -49,14 +49,14 @@ func KeepRoutingAnnotations(ing *networkingv1.Ingress) *networkingv1.Ingress {
 func FailClosedPaths(ing *model.Ingress) *model.Ingress {
 	out := *ing
 	out.Findings = nil
-	out.Raw = nil
+	out.Unparsed = nil
 
 	// Keep the rewrite target, because it makes the paths match as regular expressions.
 	out.SetPolicy(model.RoutePolicy{Rewrite: ing.Policy().Rewrite})
 
 	protection := out.EditProtection()
 	protection.Annotations = []string{"all of them (the Ingress is set aside)"}
-	protection.CoversHosts = protection.CoversHosts || ing.Policy().TLS.HasClientAuth()
+	protection.CoversWholeHosts = protection.CoversWholeHosts || ing.Policy().TLS.HasClientAuth()
 
 	if ing.Canary != nil {
 		out.Canary = &model.Canary{} // a canary without a weight receives no traffic
@@ -69,7 +69,7 @@ func FailClosedPaths(ing *model.Ingress) *model.Ingress {
 func FailClosedHosts(ing *model.Ingress) *model.Ingress {
 	out := FailClosedPaths(ing)
 	out.SetPolicy(model.RoutePolicy{})
-	out.EditProtection().CoversHosts = true
+	out.EditProtection().CoversWholeHosts = true
 	out.UseRegex = false
 	out.Passthrough = false
 
@@ -77,7 +77,7 @@ func FailClosedHosts(ing *model.Ingress) *model.Ingress {
 	out.Rules = nil
 	for _, rule := range ing.Rules {
 		rule.Paths = nil
-		if !rule.Alias {
+		if !rule.IsAlias {
 			rule.Paths = []model.IngressPath{{Path: "/"}}
 		}
 		out.Rules = append(out.Rules, rule)

@@ -70,13 +70,13 @@ func Convert(api *networkingv1.Ingress) *model.Ingress {
 	warnings.Add(ignored...)
 
 	// Save the Ingress as it is without annotations, so that ReparseAnnotations can apply them again.
-	out.Raw = &model.RawIngress{
+	out.Unparsed = &model.RawIngress{
 		Annotations: maps.Clone(api.Annotations),
 		Rules:       out.Rules,
 		TLS:         out.TLS,
 		Findings:    warnings.All(),
 	}
-	delete(out.Raw.Annotations, corev1.LastAppliedConfigAnnotation)
+	delete(out.Unparsed.Annotations, corev1.LastAppliedConfigAnnotation)
 
 	applyAnnotations(out, nil, &warnings)
 	return out
@@ -84,12 +84,12 @@ func Convert(api *networkingv1.Ingress) *model.Ingress {
 
 // ReparseAnnotations applies the annotations of an Ingress again, with the ingress-nginx configuration of its class.
 func ReparseAnnotations(ing *model.Ingress, class *nginx.GlobalConfig) {
-	if ing.Raw == nil || ing.Final {
+	if ing.Unparsed == nil || ing.SkipReparse {
 		return
 	}
 
 	var warnings model.Warnings
-	warnings.Add(ing.Raw.Findings...)
+	warnings.Add(ing.Unparsed.Findings...)
 	applyAnnotations(ing, class, &warnings)
 }
 
@@ -156,27 +156,30 @@ func convertBackend(api *networkingv1.IngressBackend, location string, warnings 
 // applyAnnotations applies the ingress-nginx annotations to ing, and reports those of other controllers. An Ingress
 // that was written for another controller must not change its behavior silently. class may be nil.
 func applyAnnotations(ing *model.Ingress, class *nginx.GlobalConfig, warnings *model.Warnings) {
-	annotations := withDefaultPrefix(ing.Raw.Annotations, class)
+	annotations := withDefaultPrefix(ing.Unparsed.Annotations, class)
 	settings := nginx.ParseAnnotations(class, ing.Name.Namespace, annotations)
 	warnings.Add(settings.Findings...)
 
 	// Start from the rules as they were written, because annotations may be applied more than once.
-	ing.Rules = slices.Clip(ing.Raw.Rules)
-	ing.TLS = slices.Clone(ing.Raw.TLS)
+	ing.Rules = slices.Clip(ing.Unparsed.Rules)
+	ing.TLS = slices.Clone(ing.Unparsed.TLS)
 	ing.SetPolicy(settings.Policy)
 	ing.UseRegex = settings.UseRegex
 	ing.Canary = settings.Canary
 	ing.Passthrough = settings.Passthrough
-	ing.SetProtection(model.UnsupportedProtection{Annotations: settings.FailClosed, CoversHosts: settings.FailClosedHosts})
+	ing.SetProtection(model.UnsupportedProtection{
+		Annotations:      settings.FailClosedReasons,
+		CoversWholeHosts: settings.FailsWholeHostClosed,
+	})
 	addAliases(ing, settings.Aliases, settings.WWWRedirect)
 
-	ing.Server = parseServerSettings(annotations)
-	ing.Server.Snippet = settings.ServerSnippet
+	ing.ServerSettings = parseServerSettings(annotations)
+	ing.ServerSettings.Snippet = settings.ServerSnippet
 	ing.Overrides = parseOverrides(annotations)
 
 	// Classify the annotations that package nginx did not handle. The order matters: each step adds the annotations that
 	// it recognizes to handled, and the later steps skip those.
-	handled := settings.Handled
+	handled := settings.HandledAnnotations
 	handled[globalAuthAnnotation] = ing.Overrides.NoGlobalAuth
 	if settings.Canary != nil {
 		settings.Canary.IgnoredAnnotations = ignoredOnCanary(annotations, handled, class)
@@ -225,8 +228,8 @@ func parseServerSettings(annotations map[string]string) model.ServerSettings {
 	hasBackendSecret := annotations[nginx.AnnotationPrefix+"proxy-ssl-secret"] != ""
 	verify := strings.TrimSpace(annotations[nginx.AnnotationPrefix+"proxy-ssl-verify"])
 	return model.ServerSettings{
-		ClientCertificates: annotations[nginx.AnnotationPrefix+"auth-tls-secret"] != "",
-		VerifiesBackends:   hasBackendSecret && strings.EqualFold(verify, "on"),
+		RequiresClientCertificate: annotations[nginx.AnnotationPrefix+"auth-tls-secret"] != "",
+		VerifiesBackends:          hasBackendSecret && strings.EqualFold(verify, "on"),
 	}
 }
 
@@ -260,7 +263,7 @@ func addAliases(ing *model.Ingress, aliases []string, wwwRedirect bool) {
 		var added []model.IngressRule
 		if rule.Host == aliasedHost {
 			for _, alias := range aliases {
-				added = append(added, model.IngressRule{Host: alias, Alias: true})
+				added = append(added, model.IngressRule{Host: alias, IsAlias: true})
 			}
 			aliases = nil // add the aliases only once, even if the host has several rules
 		}
@@ -270,7 +273,7 @@ func addAliases(ing *model.Ingress, aliases []string, wwwRedirect bool) {
 			if !hasWWW {
 				from = "www." + rule.Host
 			}
-			added = append(added, model.IngressRule{Host: from, Alias: true, RedirectTo: rule.Host})
+			added = append(added, model.IngressRule{Host: from, IsAlias: true, RedirectTo: rule.Host})
 		}
 		ing.Rules = append(ing.Rules, added...)
 

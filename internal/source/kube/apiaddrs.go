@@ -143,7 +143,7 @@ func (a *APIAddrResolver) refreshPeriodically(ctx context.Context) {
 // refreshAddrs reads and resolves the API's host names, and updates the Builder. It returns errors from the API, but
 // only logs DNS errors.
 func (a *APIAddrResolver) refreshAddrs(ctx context.Context, lookupTimeout time.Duration) error {
-	hostPorts, apiErr := APIServerHosts(MarkOptional(ctx), a.Client)
+	hostPorts, apiErr := APIServerHosts(MarkRequestsOptional(ctx), a.Client)
 	a.lastRefreshFailed = apiErr != nil
 
 	addrsByHost := map[string][]netip.Addr{}

@@ -139,14 +139,14 @@ func (t recordingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 // WrappedRoundTripper returns the underlying transport, so that client-go can close its idle connections.
 func (t recordingTransport) WrappedRoundTripper() http.RoundTripper { return t.next }
 
-// optionalRequestKey is the context key that MarkOptional sets.
+// optionalRequestKey is the context key that MarkRequestsOptional sets.
 type optionalRequestKey struct{}
 
-// MarkOptional returns a context for requests that an agent can do without. If RBAC forbids such a request, the client
-// neither logs the error nor adds it to APIErrors. The caller should report it once itself.
-func MarkOptional(ctx context.Context) context.Context {
+// MarkRequestsOptional returns a context for requests that an agent can do without. If RBAC forbids such a request, the
+// client neither logs the error nor adds it to APIErrors. The caller should report it once itself.
+func MarkRequestsOptional(ctx context.Context) context.Context {
 	return context.WithValue(ctx, optionalRequestKey{}, true)
 }
 
-// isOptionalRequest reports whether ctx comes from MarkOptional.
+// isOptionalRequest reports whether ctx comes from MarkRequestsOptional.
 func isOptionalRequest(ctx context.Context) bool { return ctx.Value(optionalRequestKey{}) != nil }

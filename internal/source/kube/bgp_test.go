@@ -49,7 +49,7 @@ func TestAMissingRightForBGPIsReportedUntilItIsGranted(t *testing.T) {
 					return err != nil, nil, err
 				})
 			}
-			b := watchQuickly(t, core, client, time.Millisecond, WatchOptions{LoadBalancing: true})
+			b := watchQuickly(t, core, client, time.Millisecond, WatchOptions{WatchLoadBalancing: true})
 			eventually(t, b, "the configuration", func(s *model.Snapshot) bool { return s.LoadBalancing != nil })
 			if l := b.Current().LoadBalancing; len(l.Peers) > 0 || !strings.Contains(fmt.Sprint(l.Notes), want) ||
 				!strings.Contains(l.Problem, "spec.addresses must be a list") {
@@ -75,7 +75,7 @@ func TestSecretsAreRequestedOnlyOnceAPeerNamesOne(t *testing.T) {
 		}
 	}
 	add("open", "192.0.2.1", "")
-	b := watchQuickly(t, core, client, time.Millisecond, WatchOptions{LoadBalancing: true})
+	b := watchQuickly(t, core, client, time.Millisecond, WatchOptions{WatchLoadBalancing: true})
 	eventually(t, b, "the first peer", func(s *model.Snapshot) bool {
 		return s.LoadBalancing != nil && len(s.LoadBalancing.Peers) == 1
 	})
@@ -111,7 +111,7 @@ func TestOneRefusalAtTheStartDoesNotCountAsNoPeers(t *testing.T) {
 	client.PrependReactor("list", "bgppeers", func(a clienttesting.Action) (bool, runtime.Object, error) {
 		return !refused.Swap(true), nil, apierrors.NewForbidden(a.GetResource().GroupResource(), "", errors.New("starting"))
 	})
-	b := watchQuickly(t, withPassword(), client, time.Second, WatchOptions{LoadBalancing: true})
+	b := watchQuickly(t, withPassword(), client, time.Second, WatchOptions{WatchLoadBalancing: true})
 	eventually(t, b, "the configuration", func(s *model.Snapshot) bool { return s.LoadBalancing != nil })
 	if l := b.Current().LoadBalancing; len(l.Peers) != 1 {
 		t.Errorf("the first configuration is %+v", l)

@@ -46,8 +46,8 @@ type APIServers struct {
 	lastDialed   string // the address of the latest connection attempt
 }
 
-// SetKnown replaces the known servers. Each has the form "host:port".
-func (s *APIServers) SetKnown(servers []string) {
+// SetKnownServers replaces the known servers. Each has the form "host:port".
+func (s *APIServers) SetKnownServers(servers []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.knownServers = slices.Clone(servers)

@@ -74,14 +74,14 @@ func TestCustomPoolsComeAndGoWithTheirDefinitions(t *testing.T) {
 		ends <- w
 		return true, w, nil
 	})
-	b := watchQuickly(t, fake.NewClientset(namespace), client, time.Millisecond, WatchOptions{LoadBalancing: true})
+	b := watchQuickly(t, fake.NewClientset(namespace), client, time.Millisecond, WatchOptions{WatchLoadBalancing: true})
 	eventually(t, b, "no pools", func(s *model.Snapshot) bool {
 		return s.LoadBalancing != nil && len(s.LoadBalancing.Pools) == 0
 	})
 	defined.Store(true)
 	eventually(t, b, "an announced pool", func(s *model.Snapshot) bool {
 		p := s.LoadBalancing.PoolByName("lan")
-		return p != nil && len(p.Advertisements) == 1
+		return p != nil && len(p.L2Advertisements) == 1
 	})
 	defined.Store(false)
 	for len(ends) > 0 {

@@ -45,7 +45,7 @@ func TestGatewaysFollowTheDefinitionsAndRightsThatExist(t *testing.T) {
 		accepted, _ := g.Listeners[0].Conditions.Get(model.Accepted)
 		return strings.Contains(accepted.Message, "ca.crt has no certificate")
 	})
-	status, _ := b.Current().GatewayAPI.Reported.Get(model.ObjectRef{Kind: model.KindGateway, ObjectName: name})
+	status, _ := b.Current().GatewayAPI.ReportedStatuses.Get(model.ObjectRef{Kind: model.KindGateway, ObjectName: name})
 	if want := model.GatewayGroup + "/v1beta1"; status.APIVersion != want {
 		t.Errorf("the status would be written in %s, want %s", status.APIVersion, want)
 	}
@@ -92,7 +92,7 @@ func watchGateways(t *testing.T, objects map[string]string, allowed func(resourc
 		core.Resources = []*metav1.APIResourceList{{GroupVersion: "gateway.envoyproxy.io/v1alpha1",
 			APIResources: []metav1.APIResource{{Name: "securitypolicies"}}}}
 	}
-	return watchQuickly(t, core, client, 20*time.Millisecond, WatchOptions{Ingresses: true, Gateways: true})
+	return watchQuickly(t, core, client, 20*time.Millisecond, WatchOptions{WatchIngresses: true, WatchGateways: true})
 }
 
 func TestAFailedReadOfPoliciesIsReportedAndOpensNothing(t *testing.T) {

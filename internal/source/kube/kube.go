@@ -37,8 +37,8 @@ func NewClient(cfg *rest.Config) (kubernetes.Interface, error) {
 	})
 }
 
-// NewCommandClient is like NewClient, but supports only the API groups that the commands of kubectl-minato use.
-func NewCommandClient(cfg *rest.Config) (kubernetes.Interface, error) {
+// NewCLIClient is like NewClient, but supports only the API groups that the commands of kubectl-minato use.
+func NewCLIClient(cfg *rest.Config) (kubernetes.Interface, error) {
 	return newClient(cfg, newCLIClientset)
 }
 
@@ -70,10 +70,10 @@ func newClient(
 
 // WatchOptions selects the objects that Run watches in addition to Services and EndpointSlices.
 type WatchOptions struct {
-	DNS           bool // watch the CoreDNS ConfigMaps
-	LoadBalancing bool // watch address pools, BGP peers, and the pods of other load balancers
-	Ingresses     bool // watch Ingresses, IngressClasses and TLS certificates
-	Gateways      bool // watch the Gateway API kinds that are installed; requires Ingresses
+	WatchDNS           bool // watch the CoreDNS ConfigMaps
+	WatchLoadBalancing bool // watch address pools, BGP peers, and the pods of other load balancers
+	WatchIngresses     bool // watch Ingresses, IngressClasses and TLS certificates
+	WatchGateways      bool // watch the Gateway API kinds that are installed; requires Ingresses
 
 	LocalNode string // watch only this Node; if empty, all Nodes are watched
 	SkipNodes bool   // watch no Nodes, for processes that do not need them
@@ -82,7 +82,7 @@ type WatchOptions struct {
 }
 
 // WatchAll selects all kinds of objects.
-var WatchAll = WatchOptions{DNS: true, LoadBalancing: true, Ingresses: true, Gateways: true}
+var WatchAll = WatchOptions{WatchDNS: true, WatchLoadBalancing: true, WatchIngresses: true, WatchGateways: true}
 
 // Run lists and watches API objects and feeds them to b until ctx is canceled. It returns nil once its watches have
 // stopped. client should come from NewClient. Connection errors are logged by client-go and retried forever.
@@ -102,18 +102,18 @@ type watcher struct {
 // run starts a watch for each Input that opts selects, and applies their edits to b until ctx is canceled.
 func (w *watcher) run(ctx context.Context, b *source.Builder, opts WatchOptions) {
 	components := source.Components{
-		Nodes:         !opts.SkipNodes,
-		DNS:           opts.DNS,
-		LoadBalancing: opts.LoadBalancing,
-		Ingresses:     opts.Ingresses,
-		Gateways:      opts.Gateways,
+		ReadNodes:         !opts.SkipNodes,
+		ReadDNS:           opts.WatchDNS,
+		ReadLoadBalancing: opts.WatchLoadBalancing,
+		ReadIngresses:     opts.WatchIngresses,
+		ReadGateways:      opts.WatchGateways,
 	}
 
 	// The Inputs depend on the Builder's settings, which can be read only inside Update.
 	var inputs []source.Input
 	b.Update(func(batch *source.Batch) {
 		inputs = source.Inputs(components, batch.Restrictions, batch.LoadBalancing)
-		if opts.Gateways {
+		if opts.WatchGateways {
 			batch.GatewayAPI.RequireInitialList()
 		}
 	})

@@ -25,7 +25,7 @@ func NewUserClient(kubeconfig, context string) (kubernetes.Interface, error) {
 	if err != nil {
 		return nil, err
 	}
-	return NewCommandClient(cfg)
+	return NewCLIClient(cfg)
 }
 
 // UserConfig returns the client configuration that NewUserClient uses.

@@ -27,7 +27,7 @@ func KubeProxyConfigMaps() []string { return []string{"kube-proxy", "kube-proxy-
 // it.
 func GetNodeOrZero(ctx context.Context, client kubernetes.Interface, name string) (corev1.Node, error) {
 	opts := withSelectors(metav1.ListOptions{}, source.Query{Name: name})
-	list, err := client.CoreV1().Nodes().List(MarkOptional(ctx), opts)
+	list, err := client.CoreV1().Nodes().List(MarkRequestsOptional(ctx), opts)
 	switch {
 	case apierrors.IsForbidden(err), err == nil && len(list.Items) == 0:
 		return corev1.Node{}, nil
@@ -41,7 +41,7 @@ func GetNodeOrZero(ctx context.Context, client kubernetes.Interface, name string
 // If the ConfigMap holds only a kubeconfig, as on EKS, it looks for the file in a second ConfigMap.
 func KubeProxyConfig(ctx context.Context, client kubernetes.Interface) (string, error) {
 	for i, name := range KubeProxyConfigMaps() {
-		files, err := readSystemConfigMap(MarkOptional(ctx), client, name)
+		files, err := readSystemConfigMap(MarkRequestsOptional(ctx), client, name)
 		switch {
 		case apierrors.IsNotFound(err) && i == 0:
 			// Without the ConfigMap "kube-proxy", assume that kube-proxy is not configured.
@@ -89,7 +89,7 @@ func readSystemConfigMap(ctx context.Context, client kubernetes.Interface, name 
 // HasKubeProxyPod reports whether kube-proxy is running on a node. If RBAC forbids listing pods, it checks the
 // DaemonSet instead, so a ready pod on any node counts. It returns false if neither can be read.
 func HasKubeProxyPod(ctx context.Context, client kubernetes.Interface, node string) bool {
-	ctx = MarkOptional(ctx)
+	ctx = MarkRequestsOptional(ctx)
 	pods, err := client.CoreV1().Pods(metav1.NamespaceSystem).List(ctx, metav1.ListOptions{
 		ResourceVersion: "0",
 		FieldSelector:   fields.OneTermEqualSelector("spec.nodeName", node).String(),

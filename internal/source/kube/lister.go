@@ -112,7 +112,7 @@ type lenientLister struct {
 
 // List returns an empty list if the request is still forbidden after all retries, and has never been allowed.
 func (l *lenientLister) List(ctx context.Context, opts metav1.ListOptions) (runtime.Object, error) {
-	list, err := l.lister.List(MarkOptional(ctx), opts)
+	list, err := l.lister.List(MarkRequestsOptional(ctx), opts)
 	if err == nil {
 		l.markAllowed()
 	}
@@ -167,7 +167,7 @@ func (l *lenientLister) Watch(ctx context.Context, opts metav1.ListOptions) (wat
 		return nil, apierrors.NewResourceExpired("the account may have the right by now")
 	}
 
-	w, err := l.lister.Watch(MarkOptional(ctx), opts)
+	w, err := l.lister.Watch(MarkRequestsOptional(ctx), opts)
 	if err == nil {
 		l.markAllowed()
 	}

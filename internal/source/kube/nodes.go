@@ -33,7 +33,7 @@ func waitUntilAllNodesNeeded(ctx context.Context, b *source.Builder, allNodesNee
 	changed, cancel := b.Subscribe()
 	defer cancel()
 
-	isSystemConflict := func(c model.Conflict) bool { return c.System != "" }
+	isSystemConflict := func(c model.Conflict) bool { return c.SystemComponent != "" }
 	for !slices.ContainsFunc(b.Current().Conflicts(), isSystemConflict) {
 		select {
 		case <-ctx.Done():

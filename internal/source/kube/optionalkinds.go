@@ -172,7 +172,7 @@ func crdServesVersion(u *unstructured.Unstructured, version string, otherVersion
 func runOptionalReflector(
 	ctx context.Context, reflector *cache.Reflector, retryInterval time.Duration, onUnavailable func(error),
 ) {
-	ctx = MarkOptional(ctx)
+	ctx = MarkRequestsOptional(ctx)
 	backoff := newWatchBackoff()
 	var reported bool
 

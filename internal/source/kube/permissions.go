@@ -30,15 +30,15 @@ func AllowedKinds(ctx context.Context, client kubernetes.Interface, poolNamespac
 	}
 
 	var opts WatchOptions
-	opts.DNS = canList(source.ConfigMapKind, source.Query{
+	opts.WatchDNS = canList(source.ConfigMapKind, source.Query{
 		Namespace: source.DNSConfigNamespace,
 		Name:      source.DNSConfigName,
 	})
-	opts.LoadBalancing = canList(source.ConfigMapKind, source.Query{
+	opts.WatchLoadBalancing = canList(source.ConfigMapKind, source.Query{
 		Namespace: poolNamespace,
 		Name:      metallb.PoolConfigName,
 	})
-	opts.Ingresses = canList(source.IngressKind, source.Query{})
+	opts.WatchIngresses = canList(source.IngressKind, source.Query{})
 	return opts, firstErr
 }
 

@@ -40,8 +40,8 @@ func (p *PodIPWatcher) Synced() bool {
 	return p.index != nil
 }
 
-// Has reports whether a pod in namespace has the IP addr.
-func (p *PodIPWatcher) Has(namespace, addr string) bool {
+// HasPodIP reports whether a pod in namespace has the IP addr.
+func (p *PodIPWatcher) HasPodIP(namespace, addr string) bool {
 	ip, _ := netip.ParseAddr(addr) // an invalid address matches no pod
 
 	p.mu.RLock()

@@ -23,8 +23,9 @@ func TestAnAddressCountsWhileAPodOfItsNamespaceHasIt(t *testing.T) {
 		expect := func(when string, err error, want [3]bool) {
 			t.Helper()
 			synctest.Wait()
-			got := [3]bool{addrs.Has("shop", "10.0.0.1"), addrs.Has("shop", "10.0.0.2"), addrs.Has("shop", "fd00::1")}
-			if err != nil || got != want || addrs.Has("default", "10.0.0.1") {
+			got := [3]bool{addrs.HasPodIP("shop", "10.0.0.1"), addrs.HasPodIP("shop", "10.0.0.2"),
+				addrs.HasPodIP("shop", "fd00::1")}
+			if err != nil || got != want || addrs.HasPodIP("default", "10.0.0.1") {
 				t.Errorf("%s: got %v (%v), want %v and nothing in another namespace", when, got, err, want)
 			}
 		}
@@ -58,7 +59,7 @@ func BenchmarkPodAddrs(b *testing.B) {
 				ObjectMeta: metav1.ObjectMeta{Namespace: fmt.Sprint("team-", i%100), Name: fmt.Sprint("checkout-7d9f8c6b5d-", i)}})
 		}
 		b.ReportMetric((live()-before)/pods, "B/pod")
-		if !store.Has("team-99", addr.String()) {
+		if !store.HasPodIP("team-99", addr.String()) {
 			b.Fatalf("the last pod is missing (%v)", err)
 		}
 	}

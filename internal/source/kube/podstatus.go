@@ -18,7 +18,7 @@ import (
 type NotReadyCause struct {
 	Message  string
 	Reason   string // one word, as `kubectl get pods` shows it; may be empty
-	Stuck    bool   // the pod is scheduled, but has failed or exited rather than starting slowly
+	IsStuck  bool   // the pod is scheduled, but has failed or exited rather than starting slowly
 	ExitCode int32  // from the container's last run
 }
 
@@ -42,13 +42,13 @@ func DiagnosePod(pod *corev1.Pod) NotReadyCause {
 	case pod.DeletionTimestamp != nil:
 		return NotReadyCause{Message: "it is being deleted", Reason: "Terminating"}
 	case status.Phase == corev1.PodSucceeded:
-		return NotReadyCause{Message: "its containers have ended", Reason: "Completed", Stuck: true}
+		return NotReadyCause{Message: "its containers have ended", Reason: "Completed", IsStuck: true}
 	case status.Phase == corev1.PodFailed:
 		summary := cmp.Or(status.Reason, containerCause.Message)
 		return NotReadyCause{
 			Message:  "it has failed" + detailSuffix(summary) + detailSuffix(status.Message),
 			Reason:   status.Reason,
-			Stuck:    true,
+			IsStuck:  true,
 			ExitCode: containerCause.ExitCode,
 		}
 	}
@@ -78,7 +78,7 @@ func diagnoseContainers(pod *corev1.Pod) NotReadyCause {
 		}
 
 		cause := diagnoseContainer(pod, status)
-		if result.Message == "" || (cause.Stuck && !result.Stuck) {
+		if result.Message == "" || (cause.IsStuck && !result.IsStuck) {
 			cause.Message = "container " + status.Name + " " + cause.Message
 			result = cause
 		}
@@ -104,21 +104,21 @@ func diagnoseContainer(pod *corev1.Pod, status corev1.ContainerStatus) NotReadyC
 		return NotReadyCause{
 			Message:  fmt.Sprintf("waits (%s) after it ended with exit code %d%s", waiting.Reason, lastExit.ExitCode, detail),
 			Reason:   waiting.Reason,
-			Stuck:    true,
+			IsStuck:  true,
 			ExitCode: lastExit.ExitCode,
 		}
 	case waiting != nil:
 		return NotReadyCause{
 			Message: fmt.Sprintf("waits (%s)%s", waiting.Reason, detailSuffix(waiting.Message)),
 			Reason:  waiting.Reason,
-			Stuck:   !slices.Contains(startupReasons, waiting.Reason),
+			IsStuck: !slices.Contains(startupReasons, waiting.Reason),
 		}
 	case terminated != nil:
 		detail := detailSuffix(cmp.Or(terminated.Message, terminated.Reason))
 		return NotReadyCause{
 			Message:  fmt.Sprintf("has ended with exit code %d%s", terminated.ExitCode, detail),
 			Reason:   terminated.Reason,
-			Stuck:    terminated.ExitCode != 0,
+			IsStuck:  terminated.ExitCode != 0,
 			ExitCode: terminated.ExitCode,
 		}
 	}

@@ -40,11 +40,11 @@ func rightsIn(t *testing.T, files string) map[string][]rbacv1.PolicyRule {
 
 func TestTheChartLetsEachJobWatchItsInputsAndNothingElse(t *testing.T) {
 	for files, jobs := range map[string]source.Components{
-		"proxy":                 {Nodes: true},
-		"proxy dns":             {DNS: true},
-		"proxy loadbalancer":    {LoadBalancing: true},
-		"proxy ingress":         {Ingresses: true},
-		"proxy ingress gateway": {Ingresses: true, Gateways: true},
+		"proxy":                 {ReadNodes: true},
+		"proxy dns":             {ReadDNS: true},
+		"proxy loadbalancer":    {ReadLoadBalancing: true},
+		"proxy ingress":         {ReadIngresses: true},
+		"proxy ingress gateway": {ReadIngresses: true, ReadGateways: true},
 	} {
 		rights := rightsIn(t, files)
 		// These are watched too, but are in no snapshot.

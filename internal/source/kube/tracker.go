@@ -87,8 +87,8 @@ func TrackNamespaces(notify func()) *Tracker[PolicySubject] {
 	})
 }
 
-// HasPolicies reports whether the cluster has at least one NetworkPolicy.
-func HasPolicies(ctx context.Context, client API) (bool, error) {
+// HasNetworkPolicies reports whether the cluster has at least one NetworkPolicy.
+func HasNetworkPolicies(ctx context.Context, client API) (bool, error) {
 	list, err := client.NetworkingV1().NetworkPolicies("").List(ctx, metav1.ListOptions{Limit: 1})
 	if err != nil {
 		return false, fmt.Errorf("list the NetworkPolicies: %w", err)

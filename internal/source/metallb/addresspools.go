@@ -124,7 +124,7 @@ func (c *Configuration) resolve(objs *Objects, config *PoolConfig) {
 
 		for _, a := range advertisements {
 			if a.selectsPool(o) {
-				p.Advertisements = append(p.Advertisements, a.advertisement)
+				p.L2Advertisements = append(p.L2Advertisements, a.advertisement)
 			}
 		}
 		c.resolvedPools = append(c.resolvedPools, p)
@@ -138,7 +138,7 @@ func (c *Configuration) resolve(objs *Objects, config *PoolConfig) {
 	// only to collect the warnings.
 	copies := slices.Clone(config.Pools)
 	for i := range copies {
-		copies[i].BGP = nil
+		copies[i].BGPAdvertisements = nil
 	}
 	namesPool := func(a *advertisementConfig, i int) bool { return a.pools[0] == copies[i].Name }
 	c.attachAdvertisements(config.advertisements, copies, namesPool, objs.Nodes)

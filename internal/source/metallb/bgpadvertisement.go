@@ -16,16 +16,16 @@ import (
 
 // advertisementSpec is the spec of a BGPAdvertisement.
 type advertisementSpec struct {
-	Pools            []string               `json:"ipAddressPools"`
-	PoolSelectors    []metav1.LabelSelector `json:"ipAddressPoolSelectors"`
-	NodeSelectors    []metav1.LabelSelector `json:"nodeSelectors"`
-	ServiceSelectors []metav1.LabelSelector `json:"serviceSelectors"`
-	Peers            []string               `json:"peers"`
-	Length4          *int                   `json:"aggregationLength"`
-	Length6          *int                   `json:"aggregationLengthV6"`
-	LocalPref        uint32                 `json:"localPref"`
-	Prepend          int                    `json:"asPathPrepend"`
-	Communities      []string               `json:"communities"`
+	Pools               []string               `json:"ipAddressPools"`
+	PoolSelectors       []metav1.LabelSelector `json:"ipAddressPoolSelectors"`
+	NodeSelectors       []metav1.LabelSelector `json:"nodeSelectors"`
+	ServiceSelectors    []metav1.LabelSelector `json:"serviceSelectors"`
+	Peers               []string               `json:"peers"`
+	AggregationLength   *int                   `json:"aggregationLength"`
+	AggregationLengthV6 *int                   `json:"aggregationLengthV6"`
+	LocalPref           uint32                 `json:"localPref"`
+	ASPathPrepend       int                    `json:"asPathPrepend"`
+	Communities         []string               `json:"communities"`
 }
 
 // advertisementConfig is a BGP advertisement and the pools that it selects. The communities of the embedded
@@ -42,12 +42,12 @@ func (o *BGPObject) setAdvertisement(spec *advertisementSpec) error {
 		poolSelection: poolSelection{pools: spec.Pools},
 		communities:   spec.Communities,
 		BGPAdvertisement: model.BGPAdvertisement{
-			Name:      o.Name().Name,
-			Peers:     spec.Peers,
-			LocalPref: spec.LocalPref,
-			Length4:   ptr.Deref(spec.Length4, 32),
-			Length6:   ptr.Deref(spec.Length6, 128),
-			Prepend:   spec.Prepend,
+			Name:                o.Name().Name,
+			Peers:               spec.Peers,
+			LocalPref:           spec.LocalPref,
+			AggregationLengthV4: ptr.Deref(spec.AggregationLength, 32),
+			AggregationLengthV6: ptr.Deref(spec.AggregationLengthV6, 128),
+			ASPathPrependCount:  spec.ASPathPrepend,
 		},
 	}
 
@@ -59,15 +59,15 @@ func (o *BGPObject) setAdvertisement(spec *advertisementSpec) error {
 	switch {
 	case len(a.communities) > maxCommunities:
 		errs[3] = fmt.Errorf("spec.communities has %d entries, and the limit is %d", len(a.communities), maxCommunities)
-	case len(a.Services) > 0 && (a.Length4 != 32 || a.Length6 != 128):
+	case len(a.Services) > 0 && (a.AggregationLengthV4 != 32 || a.AggregationLengthV6 != 128):
 		errs[3] = errors.New("spec.serviceSelectors cannot be used with an aggregation length, because an aggregate " +
 			"also covers the addresses of other Services")
 	}
 
 	return cmp.Or(
-		checkRange("spec.aggregationLength", int64(a.Length4), 0, 32),
-		checkRange("spec.aggregationLengthV6", int64(a.Length6), 0, 128),
-		checkRange("spec.asPathPrepend", int64(a.Prepend), 0, 10),
+		checkRange("spec.aggregationLength", int64(a.AggregationLengthV4), 0, 32),
+		checkRange("spec.aggregationLengthV6", int64(a.AggregationLengthV6), 0, 128),
+		checkRange("spec.asPathPrepend", int64(a.ASPathPrependCount), 0, 10),
 		cmp.Or(errs[:]...),
 	)
 }

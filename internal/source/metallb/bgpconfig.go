@@ -64,18 +64,18 @@ func (keys unknownKeys) checkEmpty() error {
 }
 
 type peerEntry struct {
-	MyASN     uint32         `yaml:"my-asn"`
-	PeerASN   uint32         `yaml:"peer-asn"`
-	Address   string         `yaml:"peer-address"`
-	Port      uint16         `yaml:"peer-port"`
-	Source    string         `yaml:"source-address"`
-	RouterID  string         `yaml:"router-id"`
-	Hold      string         `yaml:"hold-time"`
-	Keepalive string         `yaml:"keepalive-time"`
-	Password  model.Password `yaml:"password"`
-	Profile   string         `yaml:"bfd-profile"`
-	MultiHop  bool           `yaml:"ebgp-multihop"`
-	Nodes     []struct {
+	MyASN         uint32         `yaml:"my-asn"`
+	PeerASN       uint32         `yaml:"peer-asn"`
+	Address       string         `yaml:"peer-address"`
+	Port          uint16         `yaml:"peer-port"`
+	SourceAddress string         `yaml:"source-address"`
+	RouterID      string         `yaml:"router-id"`
+	HoldTime      string         `yaml:"hold-time"`
+	KeepaliveTime string         `yaml:"keepalive-time"`
+	Password      model.Password `yaml:"password"`
+	BFDProfile    string         `yaml:"bfd-profile"`
+	MultiHop      bool           `yaml:"ebgp-multihop"`
+	NodeSelectors []struct {
 		Labels      map[string]string `yaml:"match-labels"`
 		Expressions []struct {
 			Key      string                       `yaml:"key"`
@@ -95,11 +95,11 @@ type bfdProfileEntry struct {
 }
 
 type advertisementEntry struct {
-	Length4     *int        `yaml:"aggregation-length"`
-	Length6     *int        `yaml:"aggregation-length-v6"`
-	LocalPref   uint32      `yaml:"localpref"`
-	Communities []string    `yaml:"communities"`
-	Other       unknownKeys `yaml:",inline"`
+	AggregationLength   *int        `yaml:"aggregation-length"`
+	AggregationLengthV6 *int        `yaml:"aggregation-length-v6"`
+	LocalPref           uint32      `yaml:"localpref"`
+	Communities         []string    `yaml:"communities"`
+	Other               unknownKeys `yaml:",inline"`
 }
 
 // parseBGP parses the BGP sections. An invalid entry is reported in BGPErrors and skipped.
@@ -129,7 +129,7 @@ func (p *poolParser) parseBGP() {
 
 	for i := range c.Pools {
 		// In the ConfigMap, only pools with protocol bgp have Advertised set.
-		if pool := &c.Pools[i]; pool.Advertised {
+		if pool := &c.Pools[i]; pool.RestrictedByAdvertisements {
 			p.parseAdvertisements(pool, aliases)
 		}
 	}
@@ -139,21 +139,21 @@ func (p *poolParser) parseBGP() {
 // its address, which stays the same when other peers are added or removed.
 func (e *peerEntry) convertTo(o *BGPObject, profiles map[string]*model.BFDProfile) error {
 	spec := peerSpec{
-		MyASN:     e.MyASN,
-		PeerASN:   e.PeerASN,
-		Address:   e.Address,
-		Port:      e.Port,
-		Source:    e.Source,
-		RouterID:  e.RouterID,
-		Hold:      cmp.Or(e.Hold, defaultHoldTime.String()),
-		Keepalive: e.Keepalive,
-		Password:  e.Password,
-		MultiHop:  e.MultiHop,
+		MyASN:         e.MyASN,
+		PeerASN:       e.PeerASN,
+		Address:       e.Address,
+		Port:          e.Port,
+		SourceAddress: e.SourceAddress,
+		RouterID:      e.RouterID,
+		HoldTime:      cmp.Or(e.HoldTime, defaultHoldTime.String()),
+		KeepaliveTime: e.KeepaliveTime,
+		Password:      e.Password,
+		MultiHop:      e.MultiHop,
 	}
 
 	// Convert the node selectors, and keep the first error about an unknown key at any level.
 	err := e.Other.checkEmpty()
-	for _, nodeSelector := range e.Nodes {
+	for _, nodeSelector := range e.NodeSelectors {
 		selector := metav1.LabelSelector{MatchLabels: nodeSelector.Labels}
 		for _, expr := range nodeSelector.Expressions {
 			selector.MatchExpressions = append(selector.MatchExpressions,
@@ -169,10 +169,10 @@ func (e *peerEntry) convertTo(o *BGPObject, profiles map[string]*model.BFDProfil
 	}
 
 	o.peer.Name = o.peer.Session.Remote()
-	if e.Profile != "" {
-		o.peer.BFD = profiles[e.Profile]
+	if e.BFDProfile != "" {
+		o.peer.BFD = profiles[e.BFDProfile]
 		if o.peer.BFD == nil {
-			return fmt.Errorf("bfd-profile: there is no valid profile %.60q", e.Profile)
+			return fmt.Errorf("bfd-profile: there is no valid profile %.60q", e.BFDProfile)
 		}
 	}
 	return nil
@@ -183,18 +183,18 @@ func (e *peerEntry) convertTo(o *BGPObject, profiles map[string]*model.BFDProfil
 func (p *poolParser) parseAdvertisements(pool *model.Pool, aliases map[string]community) {
 	convert := func(o *BGPObject, e *advertisementEntry) error {
 		spec := &advertisementSpec{
-			Pools:       []string{pool.Name},
-			Length4:     e.Length4,
-			Length6:     e.Length6,
-			LocalPref:   e.LocalPref,
-			Communities: e.Communities,
+			Pools:               []string{pool.Name},
+			AggregationLength:   e.AggregationLength,
+			AggregationLengthV6: e.AggregationLengthV6,
+			LocalPref:           e.LocalPref,
+			Communities:         e.Communities,
 		}
 		o.err = cmp.Or(e.Other.checkEmpty(), o.setAdvertisement(spec))
 
 		*o = *o.withCommunities(aliases)
 		if o.err == nil {
-			o.advertisement.Name = fmt.Sprintf("%s-%d", pool.Name, len(pool.BGP)+1)
-			pool.BGP = append(pool.BGP, o.advertisement.BGPAdvertisement)
+			o.advertisement.Name = fmt.Sprintf("%s-%d", pool.Name, len(pool.BGPAdvertisements)+1)
+			pool.BGPAdvertisements = append(pool.BGPAdvertisements, o.advertisement.BGPAdvertisement)
 			p.config.advertisements = append(p.config.advertisements, o)
 		}
 		return o.err

@@ -44,7 +44,7 @@ func (c *Configuration) noteAdvertisementPeers(o *BGPObject) {
 		c.noteNoEffect(o, "spec.localPref has no effect, because it is for iBGP, and all peers of "+
 			"this advertisement are eBGP")
 	}
-	if a.Prepend != 0 && hasIBGP && !hasEBGP {
+	if a.ASPathPrependCount != 0 && hasIBGP && !hasEBGP {
 		c.noteNoEffect(o, "spec.asPathPrepend has no effect, because it is for eBGP, and all peers "+
 			"of this advertisement are iBGP")
 	}
@@ -104,7 +104,7 @@ func (c *Configuration) attachAdvertisements(advertisements []*BGPObject, pools 
 			if conflictNote == "" {
 				conflictNote = c.describeConflict(&a.BGPAdvertisement, p, nodes)
 			}
-			p.BGP = append(p.BGP, a.BGPAdvertisement)
+			p.BGPAdvertisements = append(p.BGPAdvertisements, a.BGPAdvertisement)
 			selectsAnyPool = true
 		}
 
@@ -132,10 +132,10 @@ func (c *Configuration) attachAdvertisements(advertisements []*BGPObject, pools 
 func describeWideAggregate(a *model.BGPAdvertisement, p *model.Pool) string {
 	for _, r := range p.Ranges {
 		field := "spec.aggregationLength"
-		length := a.Length4
+		length := a.AggregationLengthV4
 		if r.First.Is6() {
 			field = "spec.aggregationLengthV6"
-			length = a.Length6
+			length = a.AggregationLengthV6
 		}
 		if length >= r.First.BitLen() {
 			// A host route (/32 or /128) always fits into the range.
@@ -159,16 +159,17 @@ func describeWideAggregate(a *model.BGPAdvertisement, p *model.Pool) string {
 func (c *Configuration) describeConflict(a *model.BGPAdvertisement, p *model.Pool,
 	nodes map[model.ObjectName]*model.Node) string {
 	advertisingNodes := sync.OnceValue(func() []*model.Node { return selectedNodes(nodes, a.Nodes) })
-	for i := range p.BGP {
-		b := &p.BGP[i]
-		sameAttributes := a.LocalPref == b.LocalPref && a.Prepend == b.Prepend
+	for i := range p.BGPAdvertisements {
+		b := &p.BGPAdvertisements[i]
+		sameAttributes := a.LocalPref == b.LocalPref && a.ASPathPrependCount == b.ASPathPrependCount
 		selectsServices := len(a.Services) > 0 || len(b.Services) > 0
 		if sameAttributes || selectsServices {
 			continue
 		}
 
 		// Two advertisements of a pool announce the same routes if they aggregate to the same prefix length.
-		sameRoutes := (a.Length4 == b.Length4 && p.HasFamily(false)) || (a.Length6 == b.Length6 && p.HasFamily(true))
+		sameRoutes := (a.AggregationLengthV4 == b.AggregationLengthV4 && p.HasFamily(false)) ||
+			(a.AggregationLengthV6 == b.AggregationLengthV6 && p.HasFamily(true))
 		if !sameRoutes {
 			continue
 		}
@@ -182,7 +183,7 @@ func (c *Configuration) describeConflict(a *model.BGPAdvertisement, p *model.Poo
 		// The local preference is sent only to iBGP peers, and the AS path is prepended only for eBGP peers.
 		for _, peer := range c.bgp.resolvedPeers {
 			field := "spec.asPathPrepend"
-			differs := a.Prepend != b.Prepend
+			differs := a.ASPathPrependCount != b.ASPathPrependCount
 			if peer.Session.IsIBGP() {
 				field = "spec.localPref"
 				differs = a.LocalPref != b.LocalPref
@@ -198,8 +199,8 @@ func (c *Configuration) describeConflict(a *model.BGPAdvertisement, p *model.Poo
 
 // noteUnadvertised adds a note if no advertisement selects a pool, or if its addresses reach no BGP peer.
 func (c *Configuration) noteUnadvertised(p *model.Pool) {
-	if len(p.BGP) == 0 {
-		if p.Object.Kind != "ConfigMap" && len(p.Advertisements) == 0 {
+	if len(p.BGPAdvertisements) == 0 {
+		if p.Object.Kind != "ConfigMap" && len(p.L2Advertisements) == 0 {
 			c.addNotef(p.Object, model.NotAdvertised, "no L2Advertisement or BGPAdvertisement selects this pool, so no node "+
 				"announces its addresses; create one (an empty spec selects all pools)")
 		}
@@ -209,7 +210,7 @@ func (c *Configuration) noteUnadvertised(p *model.Pool) {
 	reachesPeer := func(ipv6 bool) bool {
 		return slices.ContainsFunc(c.bgp.resolvedPeers, func(peer model.BGPPeer) bool {
 			return peer.Session.CarriesFamily(ipv6) &&
-				slices.ContainsFunc(p.BGP, func(a model.BGPAdvertisement) bool { return a.AppliesToPeer(peer.Name) })
+				slices.ContainsFunc(p.BGPAdvertisements, func(a model.BGPAdvertisement) bool { return a.AppliesToPeer(peer.Name) })
 		})
 	}
 

@@ -26,27 +26,27 @@ const (
 
 // peerSpec is the spec of a BGPPeer.
 type peerSpec struct {
-	MyASN          uint32                 `json:"myASN"`
-	LocalASN       uint32                 `json:"localASN"`
-	PeerASN        uint32                 `json:"peerASN"`
-	DynamicASN     string                 `json:"dynamicASN"`
-	Address        string                 `json:"peerAddress"`
-	Port           uint16                 `json:"peerPort"`
-	Interface      string                 `json:"interface"`
-	Source         string                 `json:"sourceAddress"`
-	VRF            string                 `json:"vrf"`
-	RouterID       string                 `json:"routerID"`
-	Hold           string                 `json:"holdTime"`
-	Keepalive      string                 `json:"keepaliveTime"`
-	Connect        string                 `json:"connectTime"`
-	NodeSelectors  []metav1.LabelSelector `json:"nodeSelectors"`
-	Password       model.Password         `json:"password"`
-	PasswordSecret corev1.SecretReference `json:"passwordSecret"`
-	BFDProfile     string                 `json:"bfdProfile"`
-	Graceful       bool                   `json:"enableGracefulRestart"`
-	MultiHop       bool                   `json:"ebgpMultiHop"`
-	DualStack      bool                   `json:"dualStackAddressFamily"`
-	DisableMP      bool                   `json:"disableMP"`
+	MyASN           uint32                 `json:"myASN"`
+	LocalASN        uint32                 `json:"localASN"`
+	PeerASN         uint32                 `json:"peerASN"`
+	DynamicASN      string                 `json:"dynamicASN"`
+	Address         string                 `json:"peerAddress"`
+	Port            uint16                 `json:"peerPort"`
+	Interface       string                 `json:"interface"`
+	SourceAddress   string                 `json:"sourceAddress"`
+	VRF             string                 `json:"vrf"`
+	RouterID        string                 `json:"routerID"`
+	HoldTime        string                 `json:"holdTime"`
+	KeepaliveTime   string                 `json:"keepaliveTime"`
+	ConnectTime     string                 `json:"connectTime"`
+	NodeSelectors   []metav1.LabelSelector `json:"nodeSelectors"`
+	Password        model.Password         `json:"password"`
+	PasswordSecret  corev1.SecretReference `json:"passwordSecret"`
+	BFDProfile      string                 `json:"bfdProfile"`
+	GracefulRestart bool                   `json:"enableGracefulRestart"`
+	MultiHop        bool                   `json:"ebgpMultiHop"`
+	DualStack       bool                   `json:"dualStackAddressFamily"`
+	DisableMP       bool                   `json:"disableMP"`
 }
 
 // peerConfig is a BGP peer with the names of its Secret and BFDProfile, which are resolved later.
@@ -70,7 +70,7 @@ func (o *BGPObject) setPeer(spec *peerSpec) error {
 				VRF:             spec.VRF,
 				Password:        spec.Password,
 				MultiHop:        spec.MultiHop,
-				GracefulRestart: spec.Graceful,
+				GracefulRestart: spec.GracefulRestart,
 				DualStack:       spec.DualStack,
 			},
 		},
@@ -124,7 +124,7 @@ func (o *BGPObject) setAddresses(spec *peerSpec) error {
 	s := &o.peer.Session
 	var errs [3]error
 	s.Addr, errs[0] = parseOptionalAddr("spec.peerAddress", spec.Address)
-	s.Source, errs[1] = parseOptionalAddr("spec.sourceAddress", spec.Source)
+	s.Source, errs[1] = parseOptionalAddr("spec.sourceAddress", spec.SourceAddress)
 	s.RouterID, errs[2] = parseOptionalAddr("spec.routerID", spec.RouterID)
 	if s.Source.IsValid() && s.Source.Is4() != s.Addr.Is4() { // an unnumbered peer has no Addr, and counts as IPv6
 		s.Source = netip.Addr{}
@@ -150,17 +150,17 @@ func parseOptionalAddr(field, text string) (netip.Addr, error) {
 // derives the other. A keepalive time of 0 counts as unset, because MetalLB stores 0 for a v1beta1 BGPPeer that omits
 // it.
 func (o *BGPObject) setTimers(spec *peerSpec) error {
-	hold, errHold := parseOptionalDuration("spec.holdTime", spec.Hold)
-	keepalive, errKeepalive := parseOptionalDuration("spec.keepaliveTime", spec.Keepalive)
-	connect, errConnect := parseOptionalDuration("spec.connectTime", spec.Connect)
+	hold, errHold := parseOptionalDuration("spec.holdTime", spec.HoldTime)
+	keepalive, errKeepalive := parseOptionalDuration("spec.keepaliveTime", spec.KeepaliveTime)
+	connect, errConnect := parseOptionalDuration("spec.connectTime", spec.ConnectTime)
 	if err := cmp.Or(errHold, errKeepalive, errConnect); err != nil {
 		return err
 	}
 
 	switch {
-	case spec.Hold == "" && spec.Keepalive == "":
+	case spec.HoldTime == "" && spec.KeepaliveTime == "":
 		hold = defaultHoldTime
-	case spec.Hold == "":
+	case spec.HoldTime == "":
 		// By convention, the hold time is three keepalive intervals. min prevents an overflow.
 		hold = 3 * min(keepalive, maxBGPTimer)
 	}
@@ -168,13 +168,13 @@ func (o *BGPObject) setTimers(spec *peerSpec) error {
 	// BGP sends the hold time in whole seconds, and allows only 0 or at least 3.
 	roundedHold := hold.Truncate(time.Second)
 	switch {
-	case roundedHold != 0 && roundedHold < 3*time.Second && spec.Hold == "":
+	case roundedHold != 0 && roundedHold < 3*time.Second && spec.HoldTime == "":
 		return fmt.Errorf("spec.keepaliveTime is %s; it must be at least 1s", keepalive)
 	case roundedHold != 0 && roundedHold < 3*time.Second:
 		return fmt.Errorf("spec.holdTime is %s; it must be 0s or at least 3s", hold)
-	case keepalive > hold && spec.Hold != "":
+	case keepalive > hold && spec.HoldTime != "":
 		return fmt.Errorf("spec.keepaliveTime is %s; it must not be longer than spec.holdTime, %s", keepalive, hold)
-	case spec.Connect != "" && (connect < time.Second || connect > maxBGPTimer || connect%time.Second != 0):
+	case spec.ConnectTime != "" && (connect < time.Second || connect > maxBGPTimer || connect%time.Second != 0):
 		return fmt.Errorf("spec.connectTime is %s; it must be a whole number of seconds from 1s to 65535s", connect)
 	case roundedHold == 0:
 		o.warnf("the hold time is 0s, so only BFD can notice that this peer or a node has failed; MetalLB up to v0.14.8 " +
@@ -184,13 +184,13 @@ func (o *BGPObject) setTimers(spec *peerSpec) error {
 	}
 
 	s := &o.peer.Session
-	s.Hold = min(roundedHold, maxBGPTimer)
+	s.HoldTime = min(roundedHold, maxBGPTimer)
 	s.ConnectRetry = connect
 	if keepalive <= 0 {
-		keepalive = s.Hold / 3
+		keepalive = s.HoldTime / 3
 	}
 	// Use whole seconds, at least one. A hold time of 0 also turns keepalives off.
-	s.Keepalive = min(max(keepalive.Truncate(time.Second), time.Second), s.Hold)
+	s.Keepalive = min(max(keepalive.Truncate(time.Second), time.Second), s.HoldTime)
 	return nil
 }
 
@@ -220,13 +220,13 @@ func (o *BGPObject) checkPassword(spec *peerSpec) error {
 
 // bfdProfileSpec is the spec of a BFDProfile, or a profile in the ConfigMap. The intervals are in milliseconds.
 type bfdProfileSpec struct {
-	Receive      *uint32 `json:"receiveInterval" yaml:"receive-interval"`
-	Transmit     *uint32 `json:"transmitInterval" yaml:"transmit-interval"`
-	Multiplier   *uint32 `json:"detectMultiplier" yaml:"detect-multiplier"`
-	EchoInterval *uint32 `json:"echoInterval" yaml:"echo-interval"`
-	MinimumTTL   *uint32 `json:"minimumTtl" yaml:"minimum-ttl"`
-	Echo         bool    `json:"echoMode" yaml:"echo-mode"`
-	Passive      bool    `json:"passiveMode" yaml:"passive-mode"`
+	ReceiveInterval  *uint32 `json:"receiveInterval" yaml:"receive-interval"`
+	TransmitInterval *uint32 `json:"transmitInterval" yaml:"transmit-interval"`
+	DetectMultiplier *uint32 `json:"detectMultiplier" yaml:"detect-multiplier"`
+	EchoInterval     *uint32 `json:"echoInterval" yaml:"echo-interval"`
+	MinimumTTL       *uint32 `json:"minimumTtl" yaml:"minimum-ttl"`
+	EchoMode         bool    `json:"echoMode" yaml:"echo-mode"`
+	Passive          bool    `json:"passiveMode" yaml:"passive-mode"`
 }
 
 // setBFDProfile validates the spec of a BFDProfile and stores it in o. It returns the first error.
@@ -243,17 +243,17 @@ func (o *BGPObject) setBFDProfile(spec *bfdProfileSpec) (err error) {
 	}
 
 	o.profile = model.BFDProfile{
-		Name:       o.Name().Name,
-		Passive:    spec.Passive,
-		Receive:    checkedInterval("spec.receiveInterval", spec.Receive),
-		Transmit:   checkedInterval("spec.transmitInterval", spec.Transmit),
-		Multiplier: uint8(checkedNumber("spec.detectMultiplier", spec.Multiplier, 3, 2, 255)),
-		MinimumTTL: uint8(checkedNumber("spec.minimumTtl", spec.MinimumTTL, defaultMinimumTTL, 1, 254)),
+		Name:             o.Name().Name,
+		Passive:          spec.Passive,
+		ReceiveInterval:  checkedInterval("spec.receiveInterval", spec.ReceiveInterval),
+		TransmitInterval: checkedInterval("spec.transmitInterval", spec.TransmitInterval),
+		Multiplier:       uint8(checkedNumber("spec.detectMultiplier", spec.DetectMultiplier, 3, 2, 255)),
+		MinimumTTL:       uint8(checkedNumber("spec.minimumTtl", spec.MinimumTTL, defaultMinimumTTL, 1, 254)),
 	}
 
 	checkedInterval("spec.echoInterval", spec.EchoInterval) // check the range, although the value is not used
 	const noEcho = " has no effect, because minato has no echo mode; BFD detects failures with its control packets"
-	if spec.Echo {
+	if spec.EchoMode {
 		o.warnf("spec.echoMode" + noEcho)
 	} else if spec.EchoInterval != nil {
 		o.warnf("spec.echoInterval" + noEcho)

@@ -70,7 +70,7 @@ func (c *Configuration) Populate(l *model.LoadBalancing, namespace string, defau
 		l.Objects = append(l.Objects, c.objects...)
 		l.Notes = append(l.Notes, c.notes...)
 	} else {
-		l.Origin = "the IPAddressPools in namespace " + namespace
+		l.ConfigLocation = "the IPAddressPools in namespace " + namespace
 		l.Pools = c.resolvedPools
 		l.Objects = c.objects
 		l.Notes = c.notes
@@ -115,18 +115,18 @@ func populateFromConfigMap(l *model.LoadBalancing, namespace string, defaults []
 	switch {
 	case newest == nil && len(defaults) > 0:
 		l.Pools = defaults
-		l.Origin = "the default, because there is neither an IPAddressPool nor " + origin
+		l.ConfigLocation = "the default, because there is neither an IPAddressPool nor " + origin
 		return
 	case newest == nil:
-		l.Origin = "nothing, because there is neither an IPAddressPool nor " + origin
+		l.ConfigLocation = "nothing, because there is neither an IPAddressPool nor " + origin
 		return
 	}
 
-	l.Origin = origin
+	l.ConfigLocation = origin
 	l.Objects = []model.ConfigObject{newest.objectRef()}
 	if valid != nil {
 		l.Pools = valid.Pools
-		for _, text := range valid.UnusedNotes {
+		for _, text := range valid.NoEffectNotes {
 			l.Notes = append(l.Notes, model.ConfigNote{Object: newest.objectRef(), Reason: model.NotServed, Text: text})
 		}
 	}

@@ -91,11 +91,11 @@ func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 		labels:  o.Labels,
 		created: o.CreationTimestamp.UTC(),
 		pool: model.Pool{
-			Name:          o.Name,
-			AutoAssign:    ptr.Deref(spec.AutoAssign, true),
-			AvoidBuggyIPs: spec.AvoidBuggyIPs,
-			Advertised:    true,
-			Object:        newObjectRef("IPAddressPool", o),
+			Name:                       o.Name,
+			AutoAssign:                 ptr.Deref(spec.AutoAssign, true),
+			AvoidBuggyIPs:              spec.AvoidBuggyIPs,
+			RestrictedByAdvertisements: true,
+			Object:                     newObjectRef("IPAddressPool", o),
 		},
 	}
 

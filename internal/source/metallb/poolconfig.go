@@ -26,9 +26,9 @@ const (
 
 // PoolConfig holds the pools and peers from one version of MetalLB's ConfigMap. If Err is set, it has neither.
 type PoolConfig struct {
-	Pools       []model.Pool
-	UnusedNotes []string // notes about parts that are valid but have no effect
-	Err         error    // shown to the user; includes the line number
+	Pools         []model.Pool
+	NoEffectNotes []string // notes about parts that are valid but have no effect
+	Err           error    // shown to the user; includes the line number
 	// BGPErrors are the errors in the BGP sections. Unlike Err, they leave the pools and the other entries usable.
 	BGPErrors []string
 
@@ -104,7 +104,7 @@ func (p *poolParser) parseYAML(text string) error {
 	if extraDocument, err := nextDocument(decoder); err == nil {
 		p.noteUnused(extraDocument, ignored)
 	} else if !errors.Is(err, io.EOF) {
-		p.config.UnusedNotes = append(p.config.UnusedNotes, ignored)
+		p.config.NoEffectNotes = append(p.config.NoEffectNotes, ignored)
 	}
 	return nil
 }
@@ -134,7 +134,7 @@ type poolParser struct {
 
 // noteUnused records that the part of the configuration at n has no effect.
 func (p *poolParser) noteUnused(n *yaml.Node, format string, v ...any) {
-	p.config.UnusedNotes = append(p.config.UnusedNotes, fmt.Sprintf("line %d: %s", n.Line, fmt.Sprintf(format, v...)))
+	p.config.NoEffectNotes = append(p.config.NoEffectNotes, fmt.Sprintf("line %d: %s", n.Line, fmt.Sprintf(format, v...)))
 }
 
 // parsePool parses one entry of address-pools, and adds it to the configuration.
@@ -170,7 +170,7 @@ func (p *poolParser) parsePool(n *yaml.Node) error {
 		}
 	case "bgp":
 		// With Advertised set, only L2 advertisements cause ARP and NDP announcements, and a BGP pool has none.
-		pool.Advertised = true
+		pool.RestrictedByAdvertisements = true
 		p.bgp.advertisements[pool.Name] = advertisements
 	default:
 		return errorAt(n, "pool %q has an unknown protocol %q; the protocols are layer2 and bgp", pool.Name, protocol)

@@ -68,12 +68,12 @@ func TestOddValuesOfProtection(t *testing.T) {
 		if len(s.Findings) > 0 {
 			got += "!"
 		}
-		if len(s.FailClosed) > 0 {
+		if len(s.FailClosedReasons) > 0 {
 			got = closed
 		}
-		if got != c.want || len(s.Handled) != len(c.pairs)/2 {
+		if got != c.want || len(s.HandledAnnotations) != len(c.pairs)/2 {
 			t.Errorf("%q: %q, want %q; read %v, problems %q, closed %q", c.pairs, got, c.want,
-				s.Handled, s.Findings, s.FailClosed)
+				s.HandledAnnotations, s.Findings, s.FailClosedReasons)
 		}
 	}
 }
@@ -102,7 +102,7 @@ func TestOnlyOneListIsExemptFromLimits(t *testing.T) {
 func TestAnInvalidLimitIsADifference(t *testing.T) {
 	for _, name := range []string{"limit-rps", "limit-rpm", "limit-connections"} {
 		s := ParseAnnotations(ParseInstallation(Installation{}), "default", map[string]string{AnnotationPrefix + name: "5/s"})
-		if len(s.Findings) != 2 || s.Findings[1].Shared {
+		if len(s.Findings) != 2 || s.Findings[1].AlsoInReplaced {
 			t.Errorf("%s: %#v", name, s.Findings)
 		}
 	}

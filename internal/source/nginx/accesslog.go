@@ -95,9 +95,9 @@ func parseLogFormat(format string, log *model.AccessLog) (unknown []string) {
 		_, err := new(reader).parseTemplate("${" + name + "}")
 		switch {
 		case strings.HasPrefix(name, "upstream_http_"):
-			log.UsesBackendHeaders = true
+			log.LogsBackendResponseHeaders = true
 		case strings.HasPrefix(name, "sent_http_"):
-			log.UsesSentHeaders = true
+			log.LogsClientResponseHeaders = true
 		case err != nil && !containsWord(logVariables, name):
 			if !slices.Contains(unknown, name) {
 				unknown = append(unknown, name)

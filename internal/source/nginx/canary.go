@@ -57,10 +57,10 @@ func (r *reader) readCanary() {
 		HeaderValue:    r.getString("canary-by-header-value"),
 		HeaderPattern:  r.getString("canary-by-header-pattern"),
 		Cookie:         r.getString("canary-by-cookie"),
-		Total:          max(100, r.getInt("canary-weight-total", 1<<30, 100)),
+		WeightTotal:    max(100, r.getInt("canary-weight-total", 1<<30, 100)),
 		IgnoreAffinity: r.getEnum(canaryBehaviorAnnotation, "sticky", "legacy") == "legacy",
 	}
-	canary.Weight = min(r.getInt("canary-weight", math.MaxInt32, 0), canary.Total)
+	canary.Weight = min(r.getInt("canary-weight", math.MaxInt32, 0), canary.WeightTotal)
 
 	if !r.getBool("canary") {
 		if canary.IgnoreAffinity {

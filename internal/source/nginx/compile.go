@@ -227,7 +227,7 @@ func (c *compiler) compileDirective(block *model.Snippet, d nginxconf.Directive,
 // compileRegex compiles a PCRE expression. It enforces the snippet's limits on total size and on backtracking.
 func (c *compiler) compileRegex(expr string, ignoreCase bool) (*pcre.Regexp, error) {
 	c.regexSize += regexsize.Estimate(expr)
-	if c.regexSize > regexsize.Max/5 {
+	if c.regexSize > regexsize.MaxPerObject/5 {
 		return nil, errors.New("its regular expressions are too large")
 	}
 
@@ -237,7 +237,7 @@ func (c *compiler) compileRegex(expr string, ignoreCase bool) (*pcre.Regexp, err
 	regex, err := pcre.Compile(expr)
 	if err == nil && regex.Backtracks() {
 		c.numBacktrackingRegexes++
-		if c.numBacktrackingRegexes > pcre.MaxBacktracking {
+		if c.numBacktrackingRegexes > pcre.MaxBacktrackingExpressions {
 			return nil, errors.New("too many regular expressions need backtracking")
 		}
 	}
@@ -269,10 +269,10 @@ func (c *compiler) compileLocation(block *model.Snippet, d nginxconf.Directive) 
 	}
 
 	location := model.SnippetLocation{
-		Type:    model.PathStringPrefix,
-		Path:    path,
-		NoRegex: modifier == "^~",
-		Raw:     fmt.Sprintf("location %.200s", args),
+		Type:                model.PathStringPrefix,
+		Path:                path,
+		SkipsRegexLocations: modifier == "^~",
+		Raw:                 fmt.Sprintf("location %.200s", args),
 	}
 	if modifier == "=" {
 		location.Type = model.PathExact

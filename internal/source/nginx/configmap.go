@@ -157,7 +157,7 @@ func (g *GlobalConfig) readRemainingKey(keys *reader, key string) {
 	if restrictsAccess {
 		g.AccessControlKeys = append(g.AccessControlKeys, key)
 		// readGlobalAuth reads the global-auth-* keys later.
-	} else if !strings.HasPrefix(key, "global-auth-") && !keys.Handled[AnnotationPrefix+key] {
+	} else if !strings.HasPrefix(key, "global-auth-") && !keys.HandledAnnotations[AnnotationPrefix+key] {
 		g.recordIgnoredKey(key, value)
 	}
 }
@@ -204,7 +204,7 @@ func (g *GlobalConfig) loadConfigMap(referrer string, name model.ObjectName) (da
 	if problem != "" {
 		finding := model.ConfigMapUnusable.Findingf("%s has no effect, because ConfigMap %s cannot be used: %s", referrer,
 			name, problem)
-		g.Findings.Add(finding.SharedIf(!refused)) // ingress-nginx ignores a missing ConfigMap too
+		g.Findings.Add(finding.AlsoInReplacedIf(!refused)) // ingress-nginx ignores a missing ConfigMap too
 	}
 	return data, refused
 }
@@ -325,7 +325,7 @@ func (g *GlobalConfig) readGlobalAuth(data map[string]string) {
 	}
 
 	// Present each key "global-NAME" as the annotation NAME, so that the annotation parser can be reused.
-	r := reader{annotations: map[string]string{}, Settings: Settings{Handled: map[string]bool{}}}
+	r := reader{annotations: map[string]string{}, Settings: Settings{HandledAnnotations: map[string]bool{}}}
 	for key, value := range data {
 		if name, ok := strings.CutPrefix(key, "global-"); ok {
 			r.annotations[AnnotationPrefix+name] = value
@@ -335,7 +335,7 @@ func (g *GlobalConfig) readGlobalAuth(data map[string]string) {
 	r.collectSnippetVariables()
 	g.ExternalAuth = r.readExternalAuth()
 	// Turn the annotation names in the reasons back into ConfigMap keys.
-	for _, reason := range r.FailClosed {
+	for _, reason := range r.FailClosedReasons {
 		g.FailClosed.External = append(g.FailClosed.External, "global-"+strings.TrimPrefix(reason, AnnotationPrefix))
 	}
 }
@@ -390,7 +390,7 @@ func newKeyReader(title string, data map[string]string) *reader {
 	keys := &reader{
 		configMapTitle: title,
 		annotations:    map[string]string{},
-		Settings:       Settings{Handled: map[string]bool{}},
+		Settings:       Settings{HandledAnnotations: map[string]bool{}},
 	}
 	for key, value := range data {
 		keys.annotations[AnnotationPrefix+key] = value

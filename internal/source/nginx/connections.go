@@ -20,7 +20,7 @@ func (g *GlobalConfig) readConnections(keys *reader) {
 	const timeoutKey = "proxy-protocol-header-timeout"
 	if value := keys.getRaw(timeoutKey); value != "" {
 		timeout, err := time.ParseDuration(value)
-		timeouts.ProxyHeader = max(timeout, 0)
+		timeouts.ProxyProtocolHeader = max(timeout, 0)
 		if err != nil {
 			keys.reportHint(timeoutKey, `write a time such as "5s"`)
 		}

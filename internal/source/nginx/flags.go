@@ -116,9 +116,9 @@ func (g *GlobalConfig) readFlags(args []string) {
 		"disable-svc-external-name":    &flags.NoExternalNames,
 		"watch-ingress-without-class":  &flags.WatchWithoutClass,
 		"enable-metrics":               &metrics.Enabled,
-		"metrics-per-undefined-host":   &metrics.UndefinedHosts,
+		"metrics-per-undefined-host":   &metrics.IncludeUndefinedHosts,
 		"metrics-per-host":             &metricsPerHost,
-		"report-status-classes":        &metrics.StatusClasses,
+		"report-status-classes":        &metrics.GroupByStatusClass,
 		"enable-annotation-validation": &validateAnnotations,
 	}
 	buckets := map[string]*[]float64{
@@ -138,7 +138,7 @@ func (g *GlobalConfig) readFlags(args []string) {
 		case buckets[name] != nil:
 			*buckets[name], err = parseBuckets(value)
 		case name == "exclude-socket-metrics":
-			metrics.Excluded = append(metrics.Excluded, splitList(value)...)
+			metrics.ExcludedMetrics = append(metrics.ExcludedMetrics, splitList(value)...)
 		case name == "publish-status-address":
 			flags.PublishAddresses = splitList(value)
 		case name == "health-check-path":
@@ -164,7 +164,7 @@ func (g *GlobalConfig) readFlags(args []string) {
 		}
 	}
 
-	metrics.NoHosts = !metricsPerHost
+	metrics.OmitHostLabel = !metricsPerHost
 	flags.NoAnnotationValidation = !validateAnnotations
 }
 

@@ -20,9 +20,9 @@ func (u Users) CheckPassword(user, password string) bool {
 
 // InvalidLine is a line of an htpasswd file that nobody can log in with.
 type InvalidLine struct {
-	Number int
-	User   string // empty if the line has no user name
-	Reason string // never quotes the line, which may contain a password
+	LineNumber int
+	User       string // empty if the line has no user name
+	Reason     string // never quotes the line, which may contain a password
 }
 
 // ParseHtpasswd parses an htpasswd file as nginx does. Lines that begin with "#" are comments, a hash ends at the next
@@ -57,7 +57,7 @@ func ParseHtpasswd(file string) (users Users, invalid []InvalidLine) {
 		}
 
 		if reason != "" {
-			invalid = append(invalid, InvalidLine{Number: i + 1, User: user, Reason: reason})
+			invalid = append(invalid, InvalidLine{LineNumber: i + 1, User: user, Reason: reason})
 		}
 	}
 	return users, invalid

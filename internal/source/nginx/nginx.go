@@ -43,19 +43,19 @@ type Settings struct {
 	Aliases     []string // additional hostnames, from server-alias
 	WWWRedirect bool     // requests for the host with "www." are redirected to the one without it, or the reverse
 	// Passthrough is true if the backend terminates TLS. In ingress-nginx, this needs --enable-ssl-passthrough.
-	Passthrough     bool
-	FailClosed      []string        // access restrictions that cannot be enforced, each as "ANNOTATION (REASON)"
-	FailClosedHosts bool            // the failure affects all paths of the Ingress's hosts, not only its own
-	ServerSnippet   *model.Snippet  // nil if there is no usable server-snippet
-	Findings        model.Findings  // worded for the owner of the Ingress
-	Handled         map[string]bool // keys of the annotations that this package has read
+	Passthrough          bool
+	FailClosedReasons    []string        // access restrictions that cannot be enforced, each as "ANNOTATION (REASON)"
+	FailsWholeHostClosed bool            // the failure affects all paths of the Ingress's hosts, not only its own
+	ServerSnippet        *model.Snippet  // nil if there is no usable server-snippet
+	Findings             model.Findings  // worded for the owner of the Ingress
+	HandledAnnotations   map[string]bool // keys of the annotations that this package has read
 }
 
 // ParseAnnotations parses the annotations of an Ingress in the given namespace. class is the configuration of a class
 // that was taken over from ingress-nginx, or nil for one of minato's own classes. Annotations that this package does
-// not know are missing from Settings.Handled.
+// not know are missing from Settings.HandledAnnotations.
 func ParseAnnotations(class *GlobalConfig, namespace string, annotations map[string]string) Settings {
-	r := reader{takenOverClass: class, namespace: namespace, Settings: Settings{Handled: map[string]bool{}}}
+	r := reader{takenOverClass: class, namespace: namespace, Settings: Settings{HandledAnnotations: map[string]bool{}}}
 	r.annotations = effectiveAnnotations(annotations)
 
 	r.collectSnippetVariables()
@@ -125,7 +125,7 @@ func (r *reader) getRaw(name string) string {
 
 	value, isSet := r.annotations[AnnotationPrefix+name]
 	if isSet {
-		r.Handled[AnnotationPrefix+name] = true
+		r.HandledAnnotations[AnnotationPrefix+name] = true
 	}
 	return cmp.Or(value, r.classDefault(name))
 }
@@ -204,13 +204,13 @@ func (r *reader) displayValue(name string) string {
 // as a difference that migrating to minato would introduce.
 func (r *reader) reportHint(name, format string, args ...any) {
 	r.reportProblem(name, format, args...)
-	r.Findings[len(r.Findings)-1].Shared = true
+	r.Findings[len(r.Findings)-1].AlsoInReplaced = true
 }
 
 // failClosed makes the Ingress reject all requests, because an annotation that restricts access cannot be enforced.
 func (r *reader) failClosed(name, format string, args ...any) {
 	reason := redact.Text(fmt.Sprintf(format, args...))
-	r.FailClosed = append(r.FailClosed, AnnotationPrefix+name+" ("+reason+")")
+	r.FailClosedReasons = append(r.FailClosedReasons, AnnotationPrefix+name+" ("+reason+")")
 }
 
 func (r *reader) getBool(name string) bool {

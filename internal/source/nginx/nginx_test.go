@@ -204,7 +204,7 @@ func TestAnnotations(t *testing.T) {
 		{name: "auth-secret", valid: "default/users", invalid: "other/users", with: "auth-type=basic",
 			get: access(func(a *model.AccessControl) any { return a.Basic.Secret }), want: "users", absent: "", closed: true},
 		{name: "auth-type", valid: "basic", invalid: "digest", with: "auth-secret=users",
-			get: func(s Settings) any { return len(s.FailClosed) }, want: 0, absent: 1, closed: true},
+			get: func(s Settings) any { return len(s.FailClosedReasons) }, want: 0, absent: 1, closed: true},
 		{name: "auth-secret-type", valid: "auth-map", invalid: "file", with: basic,
 			get: access(func(a *model.AccessControl) any { return a.Basic.KeyPerUser }), want: true,
 			absent: false, closed: true},
@@ -257,7 +257,7 @@ func TestAnnotations(t *testing.T) {
 		{name: "canary-weight", valid: "20", invalid: "20%", with: "canary=true",
 			get: canary(func(c *model.Canary) any { return c.Weight }), want: 20, absent: 0},
 		{name: "canary-weight-total", valid: "1000", invalid: "x", with: "canary=true",
-			get: canary(func(c *model.Canary) any { return c.Total }), want: 1000, absent: 100},
+			get: canary(func(c *model.Canary) any { return c.WeightTotal }), want: 1000, absent: 100},
 		{name: "canary-by-cookie", valid: "new", with: "canary=true",
 			get: canary(func(c *model.Canary) any { return c.Cookie }), want: "new", absent: ""},
 		{name: "canary-by-header", valid: "X-New", with: "canary=true",
@@ -276,19 +276,19 @@ func TestAnnotations(t *testing.T) {
 			t.Errorf("without %s: %v, want %v", c.name, got, c.absent)
 		}
 		set[AnnotationPrefix+c.name] = c.valid
-		if s := ParseAnnotations(nil, "default", set); c.get(s) != c.want || len(s.Findings)+len(s.FailClosed) > 0 ||
-			!s.Handled[AnnotationPrefix+c.name] {
-			t.Errorf("%s %q: %v, want %v; problems %q %q", c.name, c.valid, c.get(s), c.want, s.Findings, s.FailClosed)
+		if s := ParseAnnotations(nil, "default", set); c.get(s) != c.want || len(s.Findings)+len(s.FailClosedReasons) > 0 ||
+			!s.HandledAnnotations[AnnotationPrefix+c.name] {
+			t.Errorf("%s %q: %v, want %v; problems %q %q", c.name, c.valid, c.get(s), c.want, s.Findings, s.FailClosedReasons)
 		}
 		if set[AnnotationPrefix+c.name] = c.invalid; c.invalid == "" {
 			continue
 		}
 		s := ParseAnnotations(nil, "default", set)
-		if c.closed != (len(s.FailClosed) > 0) || !c.closed && (len(s.Findings) == 0 || c.get(s) != c.absent) &&
+		if c.closed != (len(s.FailClosedReasons) > 0) || !c.closed && (len(s.Findings) == 0 || c.get(s) != c.absent) &&
 			!strings.HasPrefix(c.name, "session-cookie-") && c.name != "cors-allow-origin" {
-			t.Errorf("%s %q: %v, problems %q, closed %q", c.name, c.invalid, c.get(s), s.Findings, s.FailClosed)
+			t.Errorf("%s %q: %v, problems %q, closed %q", c.name, c.invalid, c.get(s), s.Findings, s.FailClosedReasons)
 		}
-		if len(s.Findings)+len(s.FailClosed) == 0 {
+		if len(s.Findings)+len(s.FailClosedReasons) == 0 {
 			t.Errorf("%s %q: nobody is told", c.name, c.invalid)
 		}
 	}
@@ -317,8 +317,8 @@ func TestSatisfiedAnnotations(t *testing.T) {
 		"disable-proxy-intercept-errors": "true",
 	} {
 		s := ParseAnnotations(nil, "default", map[string]string{AnnotationPrefix + name: value})
-		if !s.Handled[AnnotationPrefix+name] || len(s.Findings) > 0 {
-			t.Errorf("%s %q: read %t, problems %q", name, value, s.Handled[AnnotationPrefix+name], s.Findings)
+		if !s.HandledAnnotations[AnnotationPrefix+name] || len(s.Findings) > 0 {
+			t.Errorf("%s %q: read %t, problems %q", name, value, s.HandledAnnotations[AnnotationPrefix+name], s.Findings)
 		}
 	}
 }
@@ -370,8 +370,8 @@ func TestSnippets(t *testing.T) {
 		if a := answer(s); a != nil {
 			got = append(got, a.(string))
 		}
-		if strings.Join(got, " ") != c.want || c.closed != (len(s.FailClosed) > 0) {
-			t.Errorf("%q: %q, closed %q", c.snippet, got, s.FailClosed)
+		if strings.Join(got, " ") != c.want || c.closed != (len(s.FailClosedReasons) > 0) {
+			t.Errorf("%q: %q, closed %q", c.snippet, got, s.FailClosedReasons)
 		}
 	}
 }
@@ -396,7 +396,7 @@ func TestARewriteKeepsTheQuery(t *testing.T) {
 		}
 	}
 	if s := ParseAnnotations(nil, "default",
-		map[string]string{AnnotationPrefix + "rewrite-target": "https://$pid"}); len(s.FailClosed) == 0 {
+		map[string]string{AnnotationPrefix + "rewrite-target": "https://$pid"}); len(s.FailClosedReasons) == 0 {
 		t.Error("an address that cannot be read does not close the Ingress")
 	}
 }
@@ -408,9 +408,9 @@ func TestSignInWithAnAnswer(t *testing.T) {
 		AnnotationPrefix + "auth-signin":  "https://vouch.example.com/login?url=$request_uri&error=$auth_resp_err",
 		AnnotationPrefix + "auth-snippet": "auth_request_set $auth_resp_err $upstream_http_x_vouch_err;",
 	})
-	if a := s.Policy.Access; a == nil || len(s.FailClosed)+len(s.Findings) > 0 ||
+	if a := s.Policy.Access; a == nil || len(s.FailClosedReasons)+len(s.Findings) > 0 ||
 		!strings.Contains(a.External.SignInURL.String(), "&error=${upstream_http_x_vouch_err}") {
-		t.Errorf("%+v, closed %q, problems %q", a, s.FailClosed, s.Findings)
+		t.Errorf("%+v, closed %q, problems %q", a, s.FailClosedReasons, s.Findings)
 	}
 }
 

@@ -18,10 +18,11 @@ import (
 const (
 	// TrustedProxyKeys lists the keys that decide which proxies may report the client's address.
 	TrustedProxyKeys = "enable-real-ip forwarded-for-header proxy-real-ip-cidr use-forwarded-headers use-proxy-protocol"
-	// ConnectionKeys lists the keys that take effect before the proxy knows the host of a request.
-	ConnectionKeys = "client-header-timeout keep-alive use-http3 use-proxy-protocol"
+	// ClientConnectionParameters lists the keys that take effect before the proxy knows the host of a request.
+	ClientConnectionParameters = "client-header-timeout keep-alive use-http3 use-proxy-protocol"
 
-	parameterKeys = TrustedProxyKeys + " " + ConnectionKeys + " " + model.InternalParameter + " client-body-timeout " +
+	parameterKeys = TrustedProxyKeys + " " + ClientConnectionParameters + " " + model.InternalParameter +
+		" client-body-timeout " +
 		"proxy-connect-timeout proxy-read-timeout proxy-send-timeout ssl-ciphers ssl-protocols " +
 		"hsts hsts-include-subdomains hsts-max-age hsts-preload " +
 		"use-gzip gzip-level gzip-min-length gzip-types enable-brotli brotli-level brotli-min-length brotli-types"
@@ -37,8 +38,8 @@ var tenantLimits = map[string]int{
 	"brotli-level":          defaultBrotliLevel,
 }
 
-// ParameterMap is a ConfigMap that a class or a Gateway refers to as its parameters.
-type ParameterMap struct {
+// ParametersConfigMap is a ConfigMap that a class or a Gateway refers to as its parameters.
+type ParametersConfigMap struct {
 	Name    model.ObjectName
 	Data    map[string]string
 	Problem string // why the data is unavailable
@@ -47,7 +48,7 @@ type ParameterMap struct {
 	Ignored     []IgnoredKeys
 }
 
-// IgnoredKeys lists keys that have no effect in a ParameterMap, with the reason.
+// IgnoredKeys lists keys that have no effect in a ParametersConfigMap, with the reason.
 type IgnoredKeys struct {
 	Keys   string // space-separated
 	Reason string
@@ -69,7 +70,7 @@ const quicLacksProxyProtocol = "QUIC cannot carry the header of the PROXY protoc
 
 // ParseParameters merges and parses ConfigMaps, where later ones override earlier ones. It never fails. In the result,
 // FailClosedSettings says why no traffic may be served, and Findings lists other keys that do not work as written.
-func ParseParameters(configMaps ...ParameterMap) *model.ProxyConfig {
+func ParseParameters(configMaps ...ParametersConfigMap) *model.ProxyConfig {
 	g := &GlobalConfig{data: map[string]string{}}
 	for _, configMap := range configMaps {
 		g.addParameters(configMap)
@@ -179,8 +180,8 @@ func (g *GlobalConfig) hasValidProxyRanges(keys *reader) bool {
 	return keys.getString("proxy-real-ip-cidr") != "" && len(g.TrustedProxies.Ranges) > 0 && len(g.FailClosed.Lists) == 0
 }
 
-// Size limits of a ParameterMap. All Gateways share the CPU time for parsing it, and for scanning its lists on each
-// request.
+// Size limits of a ParametersConfigMap. All Gateways share the CPU time for parsing it, and for scanning its lists on
+// each request.
 const (
 	maxParameterKeys  = 100
 	maxParameterBytes = 8 << 10
@@ -200,7 +201,7 @@ func exceedsParameterLimits(data map[string]string) bool {
 
 // addParameters merges the allowed keys of a ConfigMap into g.data. A rejected key is reported, or fails closed if it
 // looks like an access restriction. A ConfigMap that is unavailable or too large fails closed too.
-func (g *GlobalConfig) addParameters(configMap ParameterMap) {
+func (g *GlobalConfig) addParameters(configMap ParametersConfigMap) {
 	if exceedsParameterLimits(configMap.Data) {
 		configMap.Data = nil
 		configMap.Problem = fmt.Sprintf("it may have %d keys, and %d KB for each", maxParameterKeys, maxParameterBytes>>10)
@@ -235,7 +236,7 @@ func (g *GlobalConfig) addParameters(configMap ParameterMap) {
 
 // addAllowedParameter stores the value of a key in g.data if it is valid. An invalid value fails closed if ignoring it
 // would be unsafe.
-func (g *GlobalConfig) addAllowedParameter(configMap ParameterMap, key string) {
+func (g *GlobalConfig) addAllowedParameter(configMap ParametersConfigMap, key string) {
 	value := configMap.Data[key]
 	findings := validateParameter(configMap, key)
 	switch {
@@ -339,7 +340,7 @@ func looksLikeAccessControl(key, value string) bool {
 
 // validateParameter returns the findings that make the value of a key unusable. It does not check ssl-protocols,
 // ssl-ciphers and proxy-real-ip-cidr; findUnenforceableParameters does that.
-func validateParameter(configMap ParameterMap, key string) model.Findings {
+func validateParameter(configMap ParametersConfigMap, key string) model.Findings {
 	value := configMap.Data[key]
 	switch {
 	case value == "":
@@ -361,7 +362,7 @@ func validateParameter(configMap ParameterMap, key string) model.Findings {
 }
 
 // rejectionReason explains why a ConfigMap may not set a key to its value. It returns "" if the key is allowed.
-func (g *GlobalConfig) rejectionReason(configMap ParameterMap, key string) string {
+func (g *GlobalConfig) rejectionReason(configMap ParametersConfigMap, key string) string {
 	intended := findIntendedKey(parameterKeys, key)
 	if intended == "" {
 		return "parameters have no such key"

@@ -15,11 +15,11 @@ func (r *reader) readRetryPolicy() {
 	const name = "proxy-next-upstream"
 	conditions := strings.Fields(cmp.Or(r.getString(name), "error timeout"))
 	retry := model.RetryPolicy{
-		Attempts:       cmp.Or(r.Policy.MaxAttempts, 3) - 1, // the number of retries, without the first try
-		NginxSemantics: true,
-		Timeout:        r.getSeconds(name + "-timeout"),
-		NoErrors:       !slices.Contains(conditions, "error"),
-		NoTimeouts:     !slices.Contains(conditions, "timeout"),
+		Attempts:         cmp.Or(r.Policy.MaxAttempts, 3) - 1, // the number of retries, without the first try
+		NginxSemantics:   true,
+		Timeout:          r.getSeconds(name + "-timeout"),
+		NoRetryOnError:   !slices.Contains(conditions, "error"),
+		NoRetryOnTimeout: !slices.Contains(conditions, "timeout"),
 	}
 	if r.takenOverClass != nil {
 		retry.AnyMethod = r.takenOverClass.retryAnyMethod
@@ -42,7 +42,7 @@ func (r *reader) readRetryPolicy() {
 		}
 	}
 
-	differsFromDefault := len(retry.Codes) > 0 || retry.AnyMethod || retry.NoErrors || retry.NoTimeouts ||
+	differsFromDefault := len(retry.Codes) > 0 || retry.AnyMethod || retry.NoRetryOnError || retry.NoRetryOnTimeout ||
 		retry.Timeout > 0
 	if differsFromDefault {
 		r.Policy.Retry = &retry

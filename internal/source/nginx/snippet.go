@@ -127,7 +127,7 @@ func (r *reader) readServerSnippet() {
 	server := r.compileSnippet("server-snippet", contextServer)
 	if server.Snippet != nil && server.FailClosedReason != "" {
 		r.failClosed("server-snippet", "%s", server.FailClosedReason)
-		r.FailClosedHosts = true
+		r.FailsWholeHostClosed = true
 	} else {
 		r.ServerSnippet = server.Snippet
 	}
@@ -296,7 +296,7 @@ func (g *GlobalConfig) readSnippets(keys *reader) {
 	// The regex locations of the ConfigMap are tried after the regex paths of the Ingresses.
 	if server := g.Snippets.Server; server != nil {
 		for i := range server.Locations {
-			server.Locations[i].AfterRulePaths = true
+			server.Locations[i].AfterIngressRegexes = true
 		}
 	}
 }

@@ -35,8 +35,8 @@ func TestDirectivesWithAFieldInThePolicy(t *testing.T) {
 	} {
 		s := ParseAnnotations(nil, "default",
 			map[string]string{AnnotationPrefix + "configuration-snippet": c.snippet, AnnotationPrefix + c.annotation: c.value})
-		if got := c.get(s.Policy); got != c.want || len(s.FailClosed)+len(s.Findings) > 0 {
-			t.Errorf("%s: %q, want %q; closed %q, problems %q", c.snippet, got, c.want, s.FailClosed, s.Findings)
+		if got := c.get(s.Policy); got != c.want || len(s.FailClosedReasons)+len(s.Findings) > 0 {
+			t.Errorf("%s: %q, want %q; closed %q, problems %q", c.snippet, got, c.want, s.FailClosedReasons, s.Findings)
 		}
 	}
 }
@@ -45,7 +45,7 @@ func TestOddConditionsCloseTheirSnippet(t *testing.T) {
 	for _, condition := range []string{"", "()", "( )", `"(" ")"`, `")"`, "($host =)", "($host < 1)", "(a)", `("")`} {
 		s := ParseAnnotations(nil, "default",
 			map[string]string{AnnotationPrefix + "configuration-snippet": "if " + condition + " { return 403; }"})
-		if len(s.FailClosed) == 0 {
+		if len(s.FailClosedReasons) == 0 {
 			t.Errorf("%s is accepted", condition)
 		}
 	}

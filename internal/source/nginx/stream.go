@@ -30,7 +30,7 @@ func ParseStreams(name model.ObjectName, protocol model.Protocol, data map[strin
 		}
 		if err != nil {
 			finding := model.ValueInvalid.Findingf("key %.20s of ConfigMap %s has no effect: %v", key, name, err)
-			streams.Findings = append(streams.Findings, finding.SharedIf(nginxRejectsToo))
+			streams.Findings = append(streams.Findings, finding.AlsoInReplacedIf(nginxRejectsToo))
 			continue
 		}
 		streams.Items = append(streams.Items, stream)
@@ -112,10 +112,10 @@ func (g *GlobalConfig) readStreams(keys *reader) {
 // readStreamSettings reads the proxy-stream-* keys, which apply to all TCP and UDP streams.
 func (r *reader) readStreamSettings() model.StreamSettings {
 	settings := model.StreamSettings{
-		IdleTimeout:  r.getDuration("proxy-stream-timeout", 10*time.Minute),
-		Responses:    r.getInt("proxy-stream-responses", math.MaxInt32, 1),
-		MaxAttempts:  r.getInt("proxy-stream-next-upstream-tries", math.MaxInt32, 3),
-		RetryTimeout: r.getDuration("proxy-stream-next-upstream-timeout", 10*time.Minute),
+		IdleTimeout:          r.getDuration("proxy-stream-timeout", 10*time.Minute),
+		ExpectedUDPResponses: r.getInt("proxy-stream-responses", math.MaxInt32, 1),
+		MaxAttempts:          r.getInt("proxy-stream-next-upstream-tries", math.MaxInt32, 3),
+		RetryTimeout:         r.getDuration("proxy-stream-next-upstream-timeout", 10*time.Minute),
 	}
 	if !r.getBoolOr("proxy-stream-next-upstream", true) {
 		settings.MaxAttempts = 1

@@ -40,7 +40,7 @@ func TestReadStreams(t *testing.T) {
 			want = append(want, c.want)
 		}
 		if !slices.Equal(got.Items, want) || !strings.Contains(strings.Join(got.Findings.Texts(), ""), c.problem) ||
-			len(got.Findings)+len(want) != 1 || c.hint != (len(got.Findings) > 0 && got.Findings[0].Shared) {
+			len(got.Findings)+len(want) != 1 || c.hint != (len(got.Findings) > 0 && got.Findings[0].AlsoInReplaced) {
 			t.Errorf("%s %s: %s: got %+v", c.protocol, c.key, c.value, got)
 		}
 	}
@@ -52,12 +52,12 @@ func TestStreamSettings(t *testing.T) {
 		data map[string]string
 		want model.StreamSettings
 	}{
-		{nil, model.StreamSettings{IdleTimeout: usual, Responses: 1, MaxAttempts: 3, RetryTimeout: usual}},
+		{nil, model.StreamSettings{IdleTimeout: usual, ExpectedUDPResponses: 1, MaxAttempts: 3, RetryTimeout: usual}},
 		{map[string]string{"proxy-stream-timeout": "1h 30m", "proxy-stream-responses": "0",
 			"proxy-stream-next-upstream-tries": "0", "proxy-stream-next-upstream-timeout": "5"},
 			model.StreamSettings{IdleTimeout: 90 * time.Minute, RetryTimeout: 5 * time.Second}},
 		{map[string]string{"proxy-stream-timeout": "soon", "proxy-stream-next-upstream": "false"},
-			model.StreamSettings{IdleTimeout: usual, Responses: 1, MaxAttempts: 1, RetryTimeout: usual}},
+			model.StreamSettings{IdleTimeout: usual, ExpectedUDPResponses: 1, MaxAttempts: 1, RetryTimeout: usual}},
 	} {
 		if g := ParseConfigMap(model.ObjectName{}, c.data); g.StreamSettings != c.want || len(g.IgnoredKeys) > 0 {
 			t.Errorf("%v: got %+v, and no effect of %v", c.data, g.StreamSettings, g.IgnoredKeys)

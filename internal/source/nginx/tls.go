@@ -52,7 +52,7 @@ func (r *reader) getVerifyDepth(name string) int {
 // failHostsClosed is like failClosed, but affects all paths on the hosts of the Ingress.
 func (r *reader) failHostsClosed(name, reason string) {
 	r.failClosed(name, "%s", reason)
-	r.FailClosedHosts = true
+	r.FailsWholeHostClosed = true
 }
 
 // readClientAuth reads the auth-tls-* annotations, which require client certificates. It returns nil if they do not

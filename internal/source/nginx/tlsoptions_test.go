@@ -30,7 +30,7 @@ func TestListsOfCiphersMeanTheSameAsInOpenSSL(t *testing.T) {
 			}
 		}
 		r := reader{annotations: map[string]string{AnnotationPrefix + "list": list},
-			Settings: Settings{Handled: map[string]bool{}}}
+			Settings: Settings{HandledAnnotations: map[string]bool{}}}
 		if got := r.getCipherSuites("list", model.BackendCipherSuites); got != want {
 			t.Errorf("%s: %010b, want %010b", list, got, want)
 		}

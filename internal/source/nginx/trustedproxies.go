@@ -83,13 +83,13 @@ func (r *reader) getHeaderName(name, fallback string) string {
 func (g *GlobalConfig) readHeaders(keys *reader) {
 	headers := &g.Headers
 	headers.HSTS = keys.readHSTS()
-	headers.Hidden = splitList(keys.getString("hide-headers"))
-	headers.Allowed = splitList(keys.getString("global-allowed-response-headers"))
+	headers.HiddenResponseHeaders = splitList(keys.getString("hide-headers"))
+	headers.AllowedCustomHeaders = splitList(keys.getString("global-allowed-response-headers"))
 
 	// Without server-tokens, ingress-nginx removes the Server header even if allow-backend-server-header is set.
 	allowServerHeader := keys.getBool("allow-backend-server-header")
 	serverTokens := keys.getBool("server-tokens")
-	headers.HideServer = !allowServerHeader || !serverTokens
+	headers.HideServerHeader = !allowServerHeader || !serverTokens
 
 	headers.Response, _ = g.loadHeaders(keys, "add-headers")
 

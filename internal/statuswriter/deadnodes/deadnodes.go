@@ -33,8 +33,8 @@ import (
 
 // The dead nodes are listed, separated by commas, in an annotation of this Lease in the agents' namespace.
 const (
-	LeaseName  = "minato-nodes"
-	Annotation = "minato.io/silent-nodes"
+	LeaseName           = "minato-nodes"
+	DeadNodesAnnotation = "minato.io/silent-nodes"
 )
 
 const (
@@ -88,7 +88,7 @@ func (r *leaseState) set(lease *coordinationv1.Lease) {
 			firstSeenAt = firstSeenAt.Add(-entryTTL)
 		}
 
-		for _, node := range strings.Fields(strings.ReplaceAll(lease.Annotations[Annotation], ",", " ")) {
+		for _, node := range strings.Fields(strings.ReplaceAll(lease.Annotations[DeadNodesAnnotation], ",", " ")) {
 			since[node] = r.listedSince[node]
 			if since[node].IsZero() {
 				since[node] = firstSeenAt

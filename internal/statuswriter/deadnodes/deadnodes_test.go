@@ -167,7 +167,7 @@ func TestAStaleRecordEnds(t *testing.T) {
 	written := func(ago time.Duration) func(*fake.Clientset) {
 		return func(client *fake.Clientset) {
 			_ = client.Tracker().Add(&coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: "minato-system",
-				Name: LeaseName, Annotations: map[string]string{Annotation: " c,,\r\nb "}},
+				Name: LeaseName, Annotations: map[string]string{DeadNodesAnnotation: " c,,\r\nb "}},
 				Spec: coordinationv1.LeaseSpec{RenewTime: new(metav1.NewMicroTime(time.Now().Add(-ago)))}})
 		}
 	}

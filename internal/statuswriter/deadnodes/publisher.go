@@ -189,7 +189,7 @@ func (p *Publisher) writeLease(ctx context.Context, base *coordinationv1.Lease, 
 		lease = base.DeepCopy()
 	}
 
-	metav1.SetMetaDataAnnotation(&lease.ObjectMeta, Annotation, strings.Join(nodes, ","))
+	metav1.SetMetaDataAnnotation(&lease.ObjectMeta, DeadNodesAnnotation, strings.Join(nodes, ","))
 	lease.Spec.HolderIdentity = &p.nodeName
 	lease.Spec.RenewTime = new(metav1.NowMicro())
 

@@ -22,13 +22,13 @@ import (
 // Warning is the content of an Event of type Warning.
 type Warning struct{ Reason, Text string }
 
-// NotAsWritten is the Event reason for all findings about Services and Ingresses, regardless of their codes.
-const NotAsWritten = "NotAsWritten"
+// ReasonNotAsWritten is the Event reason for all findings about Services and Ingresses, regardless of their codes.
+const ReasonNotAsWritten = "NotAsWritten"
 
 // FromFindings converts the findings of an object to warnings.
 func FromFindings(findings model.Findings) (warnings []Warning) {
 	for _, f := range findings {
-		warnings = append(warnings, Warning{NotAsWritten, f.Text})
+		warnings = append(warnings, Warning{ReasonNotAsWritten, f.Text})
 	}
 	return warnings
 }

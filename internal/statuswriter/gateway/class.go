@@ -44,7 +44,7 @@ func supportedFeatures() (names []string) {
 // minato class.
 func (w *classWriter) reconcile(ctx context.Context, api *model.GatewayAPI, ref model.ObjectRef) error {
 	class, _ := api.Classes.Get(ref.Name)
-	have, _ := api.Reported.Get(ref)
+	have, _ := api.ReportedStatuses.Get(ref)
 	if class == nil && ref.Name == w.cfg.GatewayClass {
 		return w.createClass(ctx, ref)
 	}

@@ -12,9 +12,9 @@ import (
 // proxyPortName is a port that the agents' Service has only if the agents replace kube-proxy.
 const proxyPortName = "proxy"
 
-// AgentsProxyServices returns a function for Config.HasServiceProxy, for use in Ingress pods. The function reports
+// AgentsReplaceKubeProxy returns a function for Config.HasServiceProxy, for use in Ingress pods. The function reports
 // whether the agents in namespace replace kube-proxy and at least one of them is serving.
-func AgentsProxyServices(namespace string) func(*model.Snapshot) bool {
+func AgentsReplaceKubeProxy(namespace string) func(*model.Snapshot) bool {
 	return func(s *model.Snapshot) bool {
 		svc := s.Service(model.ServiceName{Namespace: namespace, Name: model.AgentServiceName})
 		isProxyPort := func(p model.Port) bool { return p.Name == proxyPortName }

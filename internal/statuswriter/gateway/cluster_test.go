@@ -74,7 +74,7 @@ func TestWriterOnAClusterWithTheRightsOfTheManifests(t *testing.T) {
 	w.expectRefusal(account, "{apiVersion: v1, kind: Service, metadata: {name: mine}, spec: {ports: [{port: 1}]}}",
 		"belong to a Gateway") // so the policy is in force from here on
 	w.startWriter(w.account(),
-		Config{GatewayClass: "minato", ProxyService: name("proxies"), HasServiceProxy: AgentsProxyServices("default")})
+		Config{GatewayClass: "minato", ProxyService: name("proxies"), HasServiceProxy: AgentsReplaceKubeProxy("default")})
 
 	t.Log("the CRDs come later, and are older")
 	var writes []string

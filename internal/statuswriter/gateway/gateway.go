@@ -192,7 +192,7 @@ func (w *Writer) reconcileListenerSet(ctx context.Context, api *model.GatewayAPI
 
 // isUpToDate reports whether the status in the snapshot needs no write.
 func (o *desiredStatus) isUpToDate(api *model.GatewayAPI) bool {
-	have, _ := api.Reported.Get(o.Ref)
+	have, _ := api.ReportedStatuses.Get(o.Ref)
 	if have == nil {
 		return true
 	}

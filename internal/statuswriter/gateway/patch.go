@@ -55,7 +55,7 @@ func resourceForKind(kind, version string) schema.GroupVersionResource {
 // object's UID or generation differs from the snapshot, because a later snapshot will trigger another reconcile.
 func (q *queue) patch(ctx context.Context, api *model.GatewayAPI, o model.ObjectMeta,
 	change func(*unstructured.Unstructured) (*mergePatch, error), subresource ...string) error {
-	reported, _ := api.Reported.Get(o.Ref)
+	reported, _ := api.ReportedStatuses.Get(o.Ref)
 	if reported == nil {
 		return nil
 	}

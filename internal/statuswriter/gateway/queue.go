@@ -130,7 +130,7 @@ func (q *queue) recordResult(ref model.ObjectRef, err error) {
 		if len(q.failures) > 1 {
 			text += fmt.Sprintf("; and %d more", len(q.failures)-1)
 		}
-		findings = append(findings, status.Observation{Part: q.name, Text: text})
+		findings = append(findings, status.Observation{Subsystem: q.name, Text: text})
 	}
 	q.api.Board.SetFindings("status of "+q.name, findings...)
 }

@@ -74,7 +74,7 @@ func (w *Writer) reconcilePolicy(ctx context.Context, api *model.GatewayAPI, ref
 }
 
 func (w *Writer) writeParentStatuses(ctx context.Context, api *model.GatewayAPI, statuses parentStatuses) error {
-	if have, _ := api.Reported.Get(statuses.Ref); have == nil || statuses.isUpToDate(have.Parents) {
+	if have, _ := api.ReportedStatuses.Get(statuses.Ref); have == nil || statuses.isUpToDate(have.Parents) {
 		return nil
 	}
 

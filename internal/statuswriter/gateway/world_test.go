@@ -72,7 +72,7 @@ func newWorld(t *testing.T, withCRDs bool) *world {
 			{First: netip.MustParseAddr("192.0.2.1"), Last: netip.MustParseAddr("192.0.2.99")}}}}
 	})
 	w.run(func(ctx context.Context) error {
-		return kube.Run(ctx, w.admin, builder, kube.WatchOptions{LoadBalancing: true})
+		return kube.Run(ctx, w.admin, builder, kube.WatchOptions{WatchLoadBalancing: true})
 	})
 	w.run(statuswriter.NewAddressWriter(statuswriter.AddressConfig{API: w.api(w.admin, builder)}).Run)
 	return w
@@ -104,7 +104,7 @@ func (w *world) startWriter(account *rest.Config, cfg Config) (stop func()) {
 		return w.proxies[node] == "listens", w.proxies[node] != "starts"
 	}
 	stopSource := w.run(func(ctx context.Context) error {
-		return kube.Run(ctx, client, builder, kube.WatchOptions{Ingresses: true, Gateways: true})
+		return kube.Run(ctx, client, builder, kube.WatchOptions{WatchIngresses: true, WatchGateways: true})
 	})
 	stopWriter := w.run(func(ctx context.Context) error {
 		return RunUnlessStandby(ctx, cfg, func(s *model.Snapshot) bool { return s.Service(name("standby")) != nil })

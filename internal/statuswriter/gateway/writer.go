@@ -148,8 +148,8 @@ func (w *Writer) enqueueGateways(s *model.Snapshot) {
 
 	changes := model.Diff(w.lastSnapshot, s)
 	serviceProxyChanged := w.cfg.serviceProxyRuns(w.lastSnapshot) != w.cfg.serviceProxyRuns(s)
-	proxyNodesChanged := changes.Nodes && w.cfg.ProxyService == model.ServiceName{}
-	affectsAll := changes.LoadBalancing || serviceProxyChanged || proxyNodesChanged
+	proxyNodesChanged := changes.NodesChanged && w.cfg.ProxyService == model.ServiceName{}
+	affectsAll := changes.LoadBalancingChanged || serviceProxyChanged || proxyNodesChanged
 	for _, c := range changes.Services {
 		affectsAll = affectsAll || c.Name == w.cfg.ProxyService
 		if n, ok := w.gatewayByObject[serviceRef(c.Name)]; ok {
@@ -214,7 +214,7 @@ func (w *Writer) enqueueStatuses(old, api *model.GatewayAPI) {
 		w.bulkQueue.Add(model.ObjectRef{Kind: model.KindBackendTLSPolicy, ObjectName: n})
 	})
 
-	api.Reported.Diff(old.Reported, func(ref model.ObjectRef, _, _ *model.ReportedStatus) {
+	api.ReportedStatuses.Diff(old.ReportedStatuses, func(ref model.ObjectRef, _, _ *model.ReportedStatus) {
 		switch ref.Kind {
 		case model.KindGatewayClass:
 			w.gatewayQueue.Add(ref)

@@ -30,7 +30,7 @@ type fallbackLeaseClient struct{ typed.LeaseInterface }
 // allow an update. An update without a resourceVersion creates the Lease, and fails if it already exists.
 func (c fallbackLeaseClient) Create(ctx context.Context, l *coordinationv1.Lease,
 	o metav1.CreateOptions) (*coordinationv1.Lease, error) {
-	created, err := c.LeaseInterface.Create(kube.MarkOptional(ctx), l, o)
+	created, err := c.LeaseInterface.Create(kube.MarkRequestsOptional(ctx), l, o)
 	if apierrors.IsForbidden(err) {
 		return c.Update(ctx, l, metav1.UpdateOptions{})
 	}

@@ -49,7 +49,7 @@ func bgpKind() statusKind {
 		plural:           "servicebgpstatuses",
 		namePrefix:       "bgp-",
 		appliesToAddress: (*announce.Announcement).UsesBGP,
-		appliesToPool:    func(p model.Pool) bool { return len(p.BGP) > 0 },
+		appliesToPool:    func(p model.Pool) bool { return len(p.BGPAdvertisements) > 0 },
 		announcingNodes:  bgpAdvertisers,
 	}
 }

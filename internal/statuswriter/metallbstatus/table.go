@@ -293,7 +293,7 @@ func (kw *kindWriter) setAtObjectLimit(full bool) {
 	var findings []status.Observation
 	if full {
 		findings = append(findings, status.Observation{
-			Part: kw.name,
+			Subsystem: kw.name,
 			Text: fmt.Sprintf("minato writes at most %d of these objects, "+
 				"so some Services and nodes have none; `minato show announcements` lists all", kw.cfg.MaxObjects),
 		})

@@ -58,7 +58,7 @@ func (w *Writer) Run(ctx context.Context) error {
 	}
 	defer w.reset()
 
-	ctx = kube.MarkOptional(ctx)
+	ctx = kube.MarkRequestsOptional(ctx)
 	kinds := []*kindWriter{w.l2, w.bgp}
 	return w.cfg.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
 		if l := s.LoadBalancing; l == nil || l.OtherLoadBalancer != "" { // load balancing is off, or left to MetalLB
@@ -118,7 +118,7 @@ func (w *Writer) updatePlan(s *model.Snapshot) {
 	changes := model.Diff(last, s)
 	nodes := changes.Agents
 	for _, c := range changes.NodeChanges {
-		if !announce.SameNodeRoutes(c.Old, c.New) {
+		if !announce.SameRouteInputs(c.Old, c.New) {
 			nodes = append(nodes, c.Name)
 		}
 	}

@@ -80,10 +80,10 @@ func balancing(elsewhere string) *model.LoadBalancing {
 	return &model.LoadBalancing{OtherLoadBalancer: elsewhere,
 		Peers: []model.BGPPeer{{Name: "core", Session: session}, {Name: "tor", Nodes: left, Session: session}},
 		Pools: []model.Pool{
-			{Name: "lan", Ranges: ranges("192.0.2.0/25"), Advertised: true,
-				Advertisements: []model.L2Advertisement{{Nodes: left, Interfaces: []string{"eth1"}}}},
-			{Name: "routed", Ranges: ranges("192.0.2.128/25"), Advertised: true,
-				BGP: []model.BGPAdvertisement{{Length4: 32}}},
+			{Name: "lan", Ranges: ranges("192.0.2.0/25"), RestrictedByAdvertisements: true,
+				L2Advertisements: []model.L2Advertisement{{Nodes: left, Interfaces: []string{"eth1"}}}},
+			{Name: "routed", Ranges: ranges("192.0.2.128/25"), RestrictedByAdvertisements: true,
+				BGPAdvertisements: []model.BGPAdvertisement{{AggregationLengthV4: 32}}},
 		}}
 }
 

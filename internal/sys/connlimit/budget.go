@@ -33,7 +33,7 @@ type Budget struct {
 
 	mu            sync.Mutex
 	total, free   resourceAmounts
-	usageByHolder map[Holder]resourceAmounts // has an entry for each client, host and namespace
+	usageByHolder map[ClaimOwner]resourceAmounts // has an entry for each client, host and namespace
 }
 
 // The indexes of resourceAmounts.
@@ -61,7 +61,7 @@ func newBudget(files int, memory int64, log *slog.Logger) *Budget {
 		sockets:       backendSockets{freeSockets: files - 2*spare, byOwner: map[IdleCloser]int{}},
 		log:           log,
 		warnLimiter:   rate.Sometimes{Interval: time.Hour},
-		usageByHolder: map[Holder]resourceAmounts{},
+		usageByHolder: map[ClaimOwner]resourceAmounts{},
 		free:          resourceAmounts{resourceFiles: claims - lockFree, resourceMemory: memory - lockFree*memoryPerRequest},
 	}
 
@@ -70,8 +70,8 @@ func newBudget(files int, memory int64, log *slog.Logger) *Budget {
 	return b
 }
 
-// Holder identifies the client and the site that a Claim is charged to.
-type Holder struct {
+// ClaimOwner identifies the client and the site that a Claim is charged to.
+type ClaimOwner struct {
 	Client    netip.Addr // the zero Addr for the proxy's own requests
 	Namespace string
 	Host      string // tells the sites of one namespace apart
@@ -80,27 +80,27 @@ type Holder struct {
 // fairShareLimit limits one client, host or namespace. It is refused once it holds maxMultipleOfFree times as much as
 // is still free.
 type fairShareLimit struct {
-	key               Holder
+	key               ClaimOwner
 	maxMultipleOfFree int64
 }
 
-func (h Holder) fairShareLimits() [3]fairShareLimit {
+func (h ClaimOwner) fairShareLimits() [3]fairShareLimit {
 	return [3]fairShareLimit{
-		{Holder{Client: ClientKey(h.Client)}, 1},
-		{Holder{Namespace: h.Namespace, Host: cmp.Or(h.Host, "*")}, 3},
-		{Holder{Namespace: cmp.Or(h.Namespace, "*")}, 7},
+		{ClaimOwner{Client: ClientKey(h.Client)}, 1},
+		{ClaimOwner{Namespace: h.Namespace, Host: cmp.Or(h.Host, "*")}, 3},
+		{ClaimOwner{Namespace: cmp.Or(h.Namespace, "*")}, 7},
 	}
 }
 
 // Claim is the part of a Budget that one request holds. The zero value holds nothing.
 type Claim struct {
 	budget *Budget
-	holder Holder
+	holder ClaimOwner
 	amount resourceAmounts // zero for a lock-free claim
 }
 
 // Acquire claims the resources for one request, plus extraMemory bytes.
-func (b *Budget) Acquire(h Holder, extraMemory int64) (c Claim, ok bool) {
+func (b *Budget) Acquire(h ClaimOwner, extraMemory int64) (c Claim, ok bool) {
 	// Try the lock-free pool first. If it is empty, undo the decrement.
 	if extraMemory == 0 && !b.isHalfUsed.Load() {
 		if b.lockFreeClaimsLeft.Add(-1) >= 0 {
@@ -116,24 +116,24 @@ func (b *Budget) Acquire(h Holder, extraMemory int64) (c Claim, ok bool) {
 func (b *Budget) IsOverFairShare(namespace string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	held := b.usageByHolder[Holder{Namespace: namespace}]
+	held := b.usageByHolder[ClaimOwner{Namespace: namespace}]
 	return held[resourceFiles] >= b.free[resourceFiles] || held[resourceMemory] >= b.free[resourceMemory]
 }
 
 // AcquireMemory claims only memory.
-func (b *Budget) AcquireMemory(h Holder, size int64) (c Claim, ok bool) {
+func (b *Budget) AcquireMemory(h ClaimOwner, size int64) (c Claim, ok bool) {
 	return b.acquireFairShare(h, resourceAmounts{0, size})
 }
 
 // acquireFairShare grants a claim unless its client, host or namespace already holds more than its share.
-func (b *Budget) acquireFairShare(h Holder, wanted resourceAmounts) (c Claim, ok bool) {
+func (b *Budget) acquireFairShare(h ClaimOwner, wanted resourceAmounts) (c Claim, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
 	for _, level := range h.fairShareLimits() {
 		for r, held := range b.usageByHolder[level.key] {
 			// The proxy's own requests have no client address, so their client key is empty. They skip the per-client limit.
-			if level.key != (Holder{}) && wanted[r] > 0 && held/level.maxMultipleOfFree >= b.free[r] {
+			if level.key != (ClaimOwner{}) && wanted[r] > 0 && held/level.maxMultipleOfFree >= b.free[r] {
 				b.recordRefusal(r, h)
 				return c, false
 			}
@@ -145,7 +145,7 @@ func (b *Budget) acquireFairShare(h Holder, wanted resourceAmounts) (c Claim, ok
 	return c, true
 }
 
-func (b *Budget) recordRefusal(resource int, h Holder) {
+func (b *Budget) recordRefusal(resource int, h ClaimOwner) {
 	b.refusalCounts[resource].Add(1)
 	b.warnLimiter.Do(func() {
 		b.log.Warn("too many requests at once: some get error 503; raise the limit if these clients are welcome",

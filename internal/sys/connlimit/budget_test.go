@@ -10,13 +10,19 @@ import (
 func TestNobodyUsesUpABudget(t *testing.T) {
 	client := func(n int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, byte(n >> 8), byte(n)}) }
 	for name, c := range map[string]struct {
-		greedy func(n int) Holder
-		other  Holder
+		greedy func(n int) ClaimOwner
+		other  ClaimOwner
 		want   int // of 192, of which 24 are for anybody
 	}{
-		"a client":    {func(int) Holder { return Holder{client(1), "a", "x"} }, Holder{client(2), "a", "x"}, 24 + 168/2},
-		"a host":      {func(n int) Holder { return Holder{client(n), "a", "x"} }, Holder{client(1), "a", "y"}, 24 + 168*3/4},
-		"a namespace": {func(n int) Holder { return Holder{Namespace: "a", Host: fmt.Sprint(n)} }, Holder{}, 24 + 168*7/8},
+		"a client": {func(int) ClaimOwner {
+			return ClaimOwner{client(1), "a", "x"}
+		}, ClaimOwner{client(2), "a", "x"}, 24 + 168/2},
+		"a host": {func(n int) ClaimOwner {
+			return ClaimOwner{client(n), "a", "x"}
+		}, ClaimOwner{client(1), "a", "y"}, 24 + 168*3/4},
+		"a namespace": {func(n int) ClaimOwner {
+			return ClaimOwner{Namespace: "a", Host: fmt.Sprint(n)}
+		}, ClaimOwner{}, 24 + 168*7/8},
 	} {
 		log := slog.New(slog.DiscardHandler)
 		for resource, b := range []*Budget{NewWithCapacity(1024, 1<<40, log).Budget,
@@ -45,7 +51,7 @@ func TestNobodyUsesUpABudget(t *testing.T) {
 
 func TestAClientWithItsShareGetsNoQuickClaim(t *testing.T) {
 	b, greedy := NewWithCapacity(1024, 48<<20, slog.New(slog.DiscardHandler)).Budget,
-		Holder{Client: netip.MustParseAddr("192.0.2.1")}
+		ClaimOwner{Client: netip.MustParseAddr("192.0.2.1")}
 	b.AcquireMemory(greedy, 12<<20)
 	if _, ok := b.Acquire(greedy, 0); ok {
 		t.Error("it has got one")
@@ -54,7 +60,7 @@ func TestAClientWithItsShareGetsNoQuickClaim(t *testing.T) {
 
 func TestOnlyTheNamespaceThatHoldsMuchLosesItsOptionalWork(t *testing.T) {
 	b := NewWithCapacity(1024, 48<<20, slog.New(slog.DiscardHandler)).Budget
-	if b.AcquireMemory(Holder{Namespace: "b"}, 12<<20); b.IsOverFairShare("a") || !b.IsOverFairShare("b") {
+	if b.AcquireMemory(ClaimOwner{Namespace: "b"}, 12<<20); b.IsOverFairShare("a") || !b.IsOverFairShare("b") {
 		t.Errorf("a: %t, b: %t", b.IsOverFairShare("a"), b.IsOverFairShare("b"))
 	}
 }

@@ -35,7 +35,7 @@ func (b *Budget) AdmitQUIC(from netip.Addr, closeConn func()) *QUICSlot {
 		}
 
 		// Allow a client only as many connections as fit in half of the memory when their receive windows are full.
-		fitInMemory := int(b.limits.maxMemory / 2 / (window.MaxStreams * window.MemoryPerStream))
+		fitInMemory := int(b.limits.maxMemory / 2 / (window.StreamWindowsPerConn * window.MemoryPerStream))
 		maxPerClient := max(min(g.maxConns/16, fitInMemory), 2)
 		fits = g.quicHandshakes <= max(g.maxConns/8, 4) && g.quicByClient[client] <= maxPerClient
 		if !fits && conns > 0 {

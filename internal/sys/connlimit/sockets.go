@@ -33,7 +33,7 @@ func (b *Budget) Dial(owner IdleCloser, dial func() (net.Conn, error)) (net.Conn
 		return dial()
 	}
 	if !b.sockets.reserve(owner) {
-		b.recordRefusal(resourceFiles, Holder{})
+		b.recordRefusal(resourceFiles, ClaimOwner{})
 		return nil, ErrBudgetExhausted
 	}
 

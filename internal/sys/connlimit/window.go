@@ -3,13 +3,13 @@ package connlimit
 // FlowControlWindow holds the receive window sizes for an HTTP/2 or HTTP/3 connection. The connection's window is a
 // multiple of a stream's, so that one stalled upload does not block the others.
 type FlowControlWindow struct {
-	StreamBytes     int64 // bytes for each stream
-	MaxStreams      int64 // the connection's window, as a multiple of StreamBytes
-	MemoryPerStream int64 // memory needed to buffer a full stream window
+	StreamBytes          int64 // bytes for each stream
+	StreamWindowsPerConn int64 // the connection's window, as a multiple of StreamBytes
+	MemoryPerStream      int64 // memory needed to buffer a full stream window
 }
 
 // ConnectionBytes returns the bytes for all streams together.
-func (w FlowControlWindow) ConnectionBytes() int64 { return w.StreamBytes * w.MaxStreams }
+func (w FlowControlWindow) ConnectionBytes() int64 { return w.StreamBytes * w.StreamWindowsPerConn }
 
 // HTTP2Window returns the window for HTTP/2 connections.
 func (b *Budget) HTTP2Window() FlowControlWindow { return b.flowControlWindow(1<<20, 1) }
@@ -26,8 +26,8 @@ func (b *Budget) HTTP3Window() FlowControlWindow { return b.flowControlWindow(64
 func (b *Budget) flowControlWindow(stream, overhead int64) FlowControlWindow {
 	memory := stream * overhead
 	return FlowControlWindow{
-		StreamBytes:     stream,
-		MaxStreams:      min(max(b.limits.maxMemory/8/memory, 2), 12),
-		MemoryPerStream: memory,
+		StreamBytes:          stream,
+		StreamWindowsPerConn: min(max(b.limits.maxMemory/8/memory, 2), 12),
+		MemoryPerStream:      memory,
 	}
 }

@@ -83,7 +83,7 @@ func Pipe(ctx context.Context, in io.Reader, out io.Writer) error {
 	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 
-	if _, err := io.WriteString(out, Greeting); err != nil {
+	if _, err := io.WriteString(out, PipeGreeting); err != nil {
 		return err
 	}
 

@@ -39,16 +39,16 @@ const ExitCodeHeader = "X-Minato-Exit"
 
 // Query holds the options of a request, named as on the command line.
 type Query struct {
-	Node      string // the node to ask about; empty: the first one
-	From      string // explain: where the connection starts
-	Protocol  string
-	Namespace string // explain: the namespace of svc/NAME, and of the client pod if From is empty
-	Output    string // OutputText, OutputJSON or OutputYAML
-	Selector  string // show and flows: only this Service
-	Watch     bool   // status and flows: keep printing changes
-	Width     int    // explain and status: the columns of the client's terminal; 0 if it has none
-	Verbose   bool   // explain and status: do not shorten the output on a terminal
-	Strict    bool   // explain: use a separate exit code if the result is uncertain
+	Node          string // the node to ask about; empty: the first one
+	From          string // explain: where the connection starts
+	Protocol      string
+	Namespace     string // explain: the namespace of svc/NAME, and of the client pod if From is empty
+	Output        string // OutputText, OutputJSON or OutputYAML
+	Selector      string // show and flows: only this Service
+	Watch         bool   // status and flows: keep printing changes
+	TerminalWidth int    // explain and status: the columns of the client's terminal; 0 if it has none
+	Verbose       bool   // explain and status: do not shorten the output on a terminal
+	Strict        bool   // explain: use a separate exit code if the result is uncertain
 }
 
 // The output formats. Text is a table or plain lines.
@@ -92,9 +92,9 @@ type Backend struct {
 // To reach the control socket of a pod, a client executes PodBinary with PodFlag in the pod's container. That process
 // connects to the socket, writes Greeting, and then relays between the socket and its stdin and stdout.
 const (
-	PodBinary = "/minato-agent"
-	PodFlag   = "control"
-	Greeting  = "minato control 1\n"
+	PodBinary    = "/minato-agent"
+	PodFlag      = "control"
+	PipeGreeting = "minato control 1\n"
 )
 
 // ErrNotFound marks an error which means that the requested object does not exist.
@@ -222,16 +222,16 @@ func parseQuery(r *http.Request) Query {
 	v := r.URL.Query()
 	width, _ := strconv.Atoi(v.Get("width")) // absent: 0
 	return Query{
-		Node:      v.Get("node"),
-		From:      v.Get("from"),
-		Protocol:  v.Get("protocol"),
-		Namespace: v.Get("namespace"),
-		Output:    cmp.Or(v.Get("output"), OutputText),
-		Selector:  v.Get("selector"),
-		Watch:     v.Get("watch") == "true",
-		Width:     width,
-		Verbose:   v.Get("verbose") == "true",
-		Strict:    v.Get("strict") == "true",
+		Node:          v.Get("node"),
+		From:          v.Get("from"),
+		Protocol:      v.Get("protocol"),
+		Namespace:     v.Get("namespace"),
+		Output:        cmp.Or(v.Get("output"), OutputText),
+		Selector:      v.Get("selector"),
+		Watch:         v.Get("watch") == "true",
+		TerminalWidth: width,
+		Verbose:       v.Get("verbose") == "true",
+		Strict:        v.Get("strict") == "true",
 	}
 }
 

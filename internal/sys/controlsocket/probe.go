@@ -13,21 +13,21 @@ import (
 
 // probeMessage is one line of the response to POST /probe. Progress messages come first, and the last line has End set.
 type probeMessage struct {
-	Say    string `json:"say,omitempty"`
-	End    bool   `json:"end,omitempty"`
-	Output string `json:"output,omitempty"`
-	Exit   int    `json:"exit,omitempty"`
-	Error  string `json:"error,omitempty"` // can be set together with Output
+	Progress string `json:"say,omitempty"`
+	IsLast   bool   `json:"end,omitempty"`
+	Output   string `json:"output,omitempty"`
+	ExitCode int    `json:"exit,omitempty"`
+	Error    string `json:"error,omitempty"` // can be set together with Output
 }
 
 func (b Backend) serveProbe(w http.ResponseWriter, r *http.Request) {
 	lines := json.NewEncoder(flushWriter{w, http.NewResponseController(w)})
-	notify := func(text string) { _ = lines.Encode(probeMessage{Say: text}) }
+	notify := func(text string) { _ = lines.Encode(probeMessage{Progress: text}) }
 
 	var out strings.Builder
 	exit, err := b.Probe(r.Context(), r.URL.Query().Get("dest"), parseQuery(r), notify, &out)
 
-	last := probeMessage{End: true, Output: out.String(), Exit: exit}
+	last := probeMessage{IsLast: true, Output: out.String(), ExitCode: exit}
 	if err != nil {
 		last.Error = err.Error()
 	}
@@ -52,8 +52,8 @@ func (c *Client) Probe(ctx context.Context, q url.Values, notify func(string), o
 		if err := lines.Decode(&m); err != nil {
 			return 0, fmt.Errorf("read the answer: %w", err)
 		}
-		if !m.End {
-			notify(m.Say)
+		if !m.IsLast {
+			notify(m.Progress)
 			continue
 		}
 
@@ -61,6 +61,6 @@ func (c *Client) Probe(ctx context.Context, q url.Values, notify func(string), o
 		if m.Error != "" {
 			err = errors.New(m.Error)
 		}
-		return m.Exit, err
+		return m.ExitCode, err
 	}
 }

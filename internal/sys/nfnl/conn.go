@@ -167,10 +167,11 @@ func (c *Conn) commit(b *Batch) error {
 	switch err := unix.Sendto(c.fd, out, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); {
 	case errors.Is(err, unix.EMSGSIZE): // too large; report a refusal, so that the caller tries smaller batches
 		return &Error{
-			Errno:   unix.EMSGSIZE,
-			Index:   -1,
-			Message: "commit",
-			Reason:  fmt.Sprintf("in a user namespace, a transaction of %d bytes needs a higher net.core.wmem_max", len(out)),
+			Errno:        unix.EMSGSIZE,
+			MessageIndex: -1,
+			Message:      "commit",
+			Reason: fmt.Sprintf("in a user namespace, a transaction of %d bytes needs a higher net.core.wmem_max",
+				len(out)),
 		}
 	case err != nil:
 		return fmt.Errorf("nf_tables: send batch of %d bytes: %w", len(out), err)

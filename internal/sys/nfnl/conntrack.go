@@ -20,7 +20,7 @@ type Flow struct {
 	ID                 uint32         // distinguishes it from a later flow between the same addresses
 	State              string         // state of TCP and SCTP, in lower case; otherwise Replied or Unreplied
 	TTL                time.Duration  // until the kernel forgets the flow, if no more packets come
-	Unacknowledged     bool           // one end of TCP has sent data that the other has not acknowledged
+	HasUnackedData     bool           // one end of TCP has sent data that the other has not acknowledged
 }
 
 // Constants of linux/netfilter/nfnetlink_conntrack.h that are missing in golang.org/x/sys.
@@ -157,9 +157,9 @@ func decodeFlow(f Family, b []byte) Flow {
 			flow.TTL = time.Duration(DecodeU32(v)) * time.Second
 		case ctaStatus:
 			if flow.State == "" { // a TCP or SCTP state from ctaProtoInfo takes precedence
-				flow.State = Unreplied
+				flow.State = StateUnreplied
 				if DecodeU32(v)&statusReplied != 0 {
-					flow.State = Replied
+					flow.State = StateReplied
 				}
 			}
 		case ctaProtoInfo:
@@ -169,7 +169,7 @@ func decodeFlow(f Family, b []byte) Flow {
 			// Either direction may have unacknowledged data.
 			for t, flags := range Attrs(Attr(v, ctaProtoInfoTCP)) {
 				if (t == ctaTCPFlagsOrig || t == ctaTCPFlagsReply) && len(flags) > 0 && flags[0]&tcpUnacknowledged != 0 {
-					flow.Unacknowledged = true
+					flow.HasUnackedData = true
 				}
 			}
 		}
@@ -179,8 +179,8 @@ func decodeFlow(f Family, b []byte) Flow {
 
 // The values of Flow.State for TCP that callers test for.
 const (
-	SYNSent     = "syn sent" // not answered yet
-	Established = "established"
+	StateSYNSent     = "syn sent" // not answered yet
+	StateEstablished = "established"
 )
 
 // IsClosedState reports whether both ends have closed a TCP flow with this state, or one has reset it.
@@ -190,14 +190,14 @@ func IsClosedState(state string) bool {
 
 // The values of Flow.State for protocols without connection state, such as UDP.
 const (
-	Unreplied = "unreplied"
-	Replied   = "replied"
+	StateUnreplied = "unreplied"
+	StateReplied   = "replied"
 )
 
 // The states of enum tcp_conntrack and enum sctp_conntrack.
 var (
-	tcpStates = []string{"none", SYNSent, "syn received", Established, "fin wait", "close wait", "last ack",
-		"time wait", "close", SYNSent}
+	tcpStates = []string{"none", StateSYNSent, "syn received", StateEstablished, "fin wait", "close wait", "last ack",
+		"time wait", "close", StateSYNSent}
 	sctpStates = []string{"none", "closed", "cookie wait", "cookie echoed", "established", "shutdown sent",
 		"shutdown received", "shutdown ack sent", "heartbeat sent"}
 )

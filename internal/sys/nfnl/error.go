@@ -22,7 +22,7 @@ const ErrGenerationMismatch = unix.ERESTART
 // Error means that the kernel refused a batch. Nothing in the batch was applied. It unwraps to the error number.
 type Error struct {
 	Errno         unix.Errno
-	Index         int    // position of the first failed message; -1 if the batch failed as a whole
+	MessageIndex  int    // position of the first failed message; -1 if the batch failed as a whole
 	Message       string // the operation of that message, such as "add elements to minato svc"
 	Reason        string // the kernel's explanation, if there is one
 	OtherFailures int    // number of other messages that failed
@@ -52,10 +52,11 @@ func IsUnsupported(err error) bool {
 
 // newError decodes the kernel's error response m to batch b, and describes the message that failed.
 func newError(m Message, b *Batch) *Error {
-	e := &Error{Errno: m.errno, Index: int(m.seq) - 1, Message: "commit"} // messages count from 1; 0 is the batch itself
+	// messages count from 1; 0 is the batch itself
+	e := &Error{Errno: m.errno, MessageIndex: int(m.seq) - 1, Message: "commit"}
 	i := 0
 	for failed := range b.Messages() {
-		if i == e.Index {
+		if i == e.MessageIndex {
 			e.Message = describeMessage(failed)
 		}
 		i++

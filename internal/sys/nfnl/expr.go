@@ -43,10 +43,10 @@ func Payload(base PayloadBase, offset, length uint32, dst Reg) Expr {
 }
 
 // SourceOffset returns the offset of the source address in the IP header of addr's family.
-func SourceOffset(addr netip.Addr) uint32 { return FamilyOf(addr).Header().Source }
+func SourceOffset(addr netip.Addr) uint32 { return FamilyOf(addr).Header().SourceOffset }
 
 // DestinationOffset returns the offset of the destination address in the IP header of addr's family.
-func DestinationOffset(addr netip.Addr) uint32 { return FamilyOf(addr).Header().Destination }
+func DestinationOffset(addr netip.Addr) uint32 { return FamilyOf(addr).Header().DestinationOffset }
 
 // MetaKey is metadata of a packet, such as its interface.
 type MetaKey uint32
@@ -82,9 +82,9 @@ func InterfaceName(name string) []byte {
 	return b
 }
 
-// MatchMaxLengthName matches interface names that start with prefix and are exactly 15 characters long, the maximum. It
-// checks the length by testing that the 15th byte is not zero.
-func MatchMaxLengthName(key MetaKey, prefix string) []Expr {
+// MatchFullLengthInterfaceName matches interface names that start with prefix and are exactly 15 characters long, the
+// maximum. It checks the length by testing that the 15th byte is not zero.
+func MatchFullLengthInterfaceName(key MetaKey, prefix string) []Expr {
 	return []Expr{Meta(key, R(0)), Cmp(Equal, R(0), []byte(prefix)),
 		Bitwise(R(3), R(3), []byte{0, 0, 0xff, 0}, NativeU32(0)),
 		Cmp(NotEqual, R(3), NativeU32(0))}

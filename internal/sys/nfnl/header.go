@@ -6,30 +6,39 @@ import "golang.org/x/sys/unix"
 
 // Header describes the IP header of a family.
 type Header struct {
-	AddrType                 Type
-	AddrLen                  uint32
-	Words                    int    // the number of registers that an address occupies
-	Source, Destination, TTL uint32 // offsets
+	AddrType                                   Type
+	AddrLen                                    uint32
+	AddrRegisters                              int    // the number of registers that an address occupies
+	SourceOffset, DestinationOffset, TTLOffset uint32 // offsets
 }
 
 // Header returns the layout of the family's IP header.
 func (f Family) Header() Header {
 	if f == IPv6 {
-		return Header{AddrType: TypeAddr6, AddrLen: 16, Words: 4, Source: 8, Destination: 24, TTL: 7}
+		return Header{
+			AddrType:          TypeAddr6,
+			AddrLen:           16,
+			AddrRegisters:     4,
+			SourceOffset:      8,
+			DestinationOffset: 24,
+			TTLOffset:         7,
+		}
 	}
-	return Header{AddrType: TypeAddr4, AddrLen: 4, Words: 1, Source: 12, Destination: 16, TTL: 8}
+	return Header{AddrType: TypeAddr4, AddrLen: 4, AddrRegisters: 1, SourceOffset: 12, DestinationOffset: 16, TTLOffset: 8}
 }
 
 // LoadSource loads the packet's source address.
-func (h Header) LoadSource(dst Reg) Expr { return Payload(NetworkHeader, h.Source, h.AddrLen, dst) }
+func (h Header) LoadSource(dst Reg) Expr {
+	return Payload(NetworkHeader, h.SourceOffset, h.AddrLen, dst)
+}
 
 // LoadDestination loads the packet's destination address.
 func (h Header) LoadDestination(dst Reg) Expr {
-	return Payload(NetworkHeader, h.Destination, h.AddrLen, dst)
+	return Payload(NetworkHeader, h.DestinationOffset, h.AddrLen, dst)
 }
 
 // LoadTTL loads the packet's TTL or hop limit.
-func (h Header) LoadTTL(dst Reg) Expr { return Payload(NetworkHeader, h.TTL, 1, dst) }
+func (h Header) LoadTTL(dst Reg) Expr { return Payload(NetworkHeader, h.TTLOffset, 1, dst) }
 
 // SetTTL writes the packet's TTL or hop limit from a register, and updates the IPv4 checksum.
 func (h Header) SetTTL(src Reg) Expr {
@@ -40,7 +49,7 @@ func (h Header) SetTTL(src Reg) Expr {
 		offset = 0
 	}
 	return newExpr("payload", u32(unix.NFTA_PAYLOAD_SREG, src), u32(unix.NFTA_PAYLOAD_BASE, NetworkHeader),
-		u32(unix.NFTA_PAYLOAD_OFFSET, h.TTL), u32(unix.NFTA_PAYLOAD_LEN, 1),
+		u32(unix.NFTA_PAYLOAD_OFFSET, h.TTLOffset), u32(unix.NFTA_PAYLOAD_LEN, 1),
 		u32(unix.NFTA_PAYLOAD_CSUM_TYPE, checksum), u32(unix.NFTA_PAYLOAD_CSUM_OFFSET, offset))
 }
 

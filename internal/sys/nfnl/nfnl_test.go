@@ -251,7 +251,7 @@ func TestRefusalNamesTheMessageAndUndoesTheBatch(t *testing.T) {
 			t.Fatalf("got %v", err)
 		}
 		if _, real := c.(*nfnl.Conn); real &&
-			(refusal.Index != 1 || refusal.Message != "delete elements of ip t numbers" || refusal.OtherFailures != 1) {
+			(refusal.MessageIndex != 1 || refusal.Message != "delete elements of ip t numbers" || refusal.OtherFailures != 1) {
 			t.Errorf("got %+v", refusal)
 		}
 		if got := dump(t, c, "numbers"); len(got) != 0 {

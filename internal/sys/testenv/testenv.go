@@ -66,17 +66,17 @@ func SkipIfShort(t testing.TB) {
 	}
 }
 
-// Stride is for tests that interrupt an operation at every possible step. It returns 1, or 7 under -short, so that only
-// every seventh step is tried.
-func Stride() int {
+// InterruptionStride is for tests that interrupt an operation at every possible step. It returns 1, or 7 under -short,
+// so that only every seventh step is tried.
+func InterruptionStride() int {
 	if testing.Short() {
 		return 7
 	}
 	return 1
 }
 
-// Rounds returns how many rounds a property test runs: all of them, or a tenth under -short.
-func Rounds[N int | uint64](all N) N {
+// PropertyTestRounds returns how many rounds a property test runs: all of them, or a tenth under -short.
+func PropertyTestRounds[N int | uint64](all N) N {
 	if testing.Short() {
 		return (all + 9) / 10
 	}

@@ -154,7 +154,7 @@ func (s socket) readTable(t *Table) error {
 	if err := s.getOption(optGetEntries, request); err != nil {
 		return err
 	}
-	return t.decode(tableLayout{Valid: info.Valid, First: info.First}, entries)
+	return t.decode(tableLayout{ValidHooks: info.Valid, ChainStarts: info.First}, entries)
 }
 
 // replaceTable writes t to the kernel in one step, and then restores the counters of the rules that were kept.
@@ -181,7 +181,7 @@ func (s socket) replaceTable(t *Table) error {
 	}
 
 	// The new table starts with zero counters. Add the old values to the rules that were kept.
-	request, counters := t.newListRequest(h.Entries, counterSize*len(rules))
+	request, counters := t.newListRequest(h.EntryCount, counterSize*len(rules))
 	for i, r := range rules {
 		if r.originalPosition > 0 { // the rule was in the old table
 			copy(counters[counterSize*i:], oldCounters[counterSize*(r.originalPosition-1):counterSize*r.originalPosition])

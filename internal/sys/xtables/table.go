@@ -158,10 +158,10 @@ func (t *Table) ruleVerdict(r Rule) (v int32, standard bool) {
 
 // tableLayout holds the size of a table, and the offsets of its built-in chains.
 type tableLayout struct {
-	Valid       uint32
-	Entries     uint32
-	Size        uint32
-	First, Last [len(builtinChains)]uint32
+	ValidHooks                 uint32
+	EntryCount                 uint32
+	Size                       uint32
+	ChainStarts, PolicyOffsets [len(builtinChains)]uint32
 }
 
 // decode fills the table from the kernel's flat list of entries. The kernel has checked their sizes.
@@ -175,7 +175,7 @@ func (t *Table) decode(h tableLayout, entries []byte) error {
 		r := Rule{entry: entries[offset:next], originalPosition: t.entryCount}
 		// A built-in chain has no header entry. It starts at the offset of its hook.
 		for i, name := range builtinChains {
-			if h.Valid&(1<<i) != 0 && int(h.First[i]) == offset {
+			if h.ValidHooks&(1<<i) != 0 && int(h.ChainStarts[i]) == offset {
 				c = &Chain{Name: name, hookNumber: i + 1}
 				t.Chains = append(t.Chains, c)
 			}
@@ -239,9 +239,9 @@ func (t *Table) encode() (h tableLayout, entries []byte, rules []Rule, err error
 		chainOffsets[c.Name] = h.Size
 		add(c.Rules...)
 		if i := c.hookNumber - 1; i >= 0 {
-			h.Valid |= 1 << i
-			h.First[i] = chainOffsets[c.Name]
-			h.Last[i] = h.Size
+			h.ValidHooks |= 1 << i
+			h.ChainStarts[i] = chainOffsets[c.Name]
+			h.PolicyOffsets[i] = h.Size
 		}
 		add(c.lastRule)
 	}
@@ -266,6 +266,6 @@ func (t *Table) encode() (h tableLayout, entries []byte, rules []Rule, err error
 		byteOrder.PutUint32(info, to)
 	}
 
-	h.Entries = uint32(len(rules))
+	h.EntryCount = uint32(len(rules))
 	return h, entries, rules, nil
 }

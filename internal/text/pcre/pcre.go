@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	// MaxBacktracking is how many expressions that need backtracking one host or snippet may have. Each of them can delay
-	// a request by matchTimeout.
-	MaxBacktracking        = 32
-	maxBacktrackingExprLen = 1000
-	matchTimeout           = 50 * time.Millisecond
+	// MaxBacktrackingExpressions is how many expressions that need backtracking one host or snippet may have. Each of them
+	// can delay a request by matchTimeout.
+	MaxBacktrackingExpressions = 32
+	maxBacktrackingExprLen     = 1000
+	matchTimeout               = 50 * time.Millisecond
 )
 
 var (

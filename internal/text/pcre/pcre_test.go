@@ -69,7 +69,7 @@ func FuzzGroups(f *testing.F) {
 	f.Add(`(?<=/)(?<first>\w)(\d)\2`, "/é/a11")
 	f.Add(`(?i)^(?>x|(.*?))(?(1)b|c){1,2}$`, "a\xffb")
 	f.Fuzz(func(t *testing.T, expression, text string) {
-		if regexsize.Estimate(expression) > regexsize.Max {
+		if regexsize.Estimate(expression) > regexsize.MaxPerObject {
 			return // no caller compiles it
 		}
 		r, err := Compile(expression)

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Max is the largest allowed sum of Estimate over all regular expressions of one API object.
-const Max = 500_000
+// MaxPerObject is the largest allowed sum of Estimate over all regular expressions of one API object.
+const MaxPerObject = 500_000
 
 // wideClassRE matches character classes that go beyond ASCII, such as \pL. Each takes milliseconds to parse.
 var wideClassRE = regexp.MustCompile(`\\[pP]|-\\x\{|-[^\x00-\x7f]`)
@@ -18,7 +18,7 @@ func Estimate(expression string) int {
 	const wideClassSize = 2000
 	size := wideClassSize * len(wideClassRE.FindAllStringIndex(expression, -1))
 	// Without a repetition such as {100}, the length of the text is a good enough estimate.
-	if size > Max || !strings.Contains(expression, "{") {
+	if size > MaxPerObject || !strings.Contains(expression, "{") {
 		return size + len(expression)
 	}
 
@@ -47,5 +47,5 @@ func countInstructions(r *syntax.Regexp) int {
 	if r.Op == syntax.OpRepeat {
 		n *= max(1, r.Min, r.Max) // x{2,100} compiles to 100 copies of x; r.Max is -1 for x{2,}
 	}
-	return min(n, Max+1)
+	return min(n, MaxPerObject+1)
 }

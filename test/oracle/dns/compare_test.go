@@ -182,8 +182,8 @@ func (b *bench) compare(t *testing.T, plain, files map[string]string) (o outcome
 	}
 	stopUpstreams()
 
-	config := &model.DNSConfig{Corefile: files["Corefile"], Custom: maps.Clone(files)}
-	delete(config.Custom, "Corefile")
+	config := &model.DNSConfig{Corefile: files["Corefile"], CustomFiles: maps.Clone(files)}
+	delete(config.CustomFiles, "Corefile")
 	host := corefile.Environment{Domain: zone.Domain, Resolvers: forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}}
 	for _, p := range corefile.Validate(config, host) {
 		o.events, o.refused = append(o.events, p.Text), o.refused || p.Invalid

@@ -36,14 +36,14 @@ func Config(t testing.TB, dir string) apiserver.Config {
 	}
 
 	return apiserver.Config{
-		Dir:           dir,
-		Listeners:     []net.Listener{listener},
-		AdvertiseAddr: netip.MustParseAddrPort("172.30.0.1:6443"),
-		ServiceCIDRs:  []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
-		DNSAddrs:      []netip.Addr{netip.MustParseAddr("10.96.0.10")},
-		ClusterDomain: "cluster.local",
-		NodePortRange: apiserver.PortRange{First: 30000, Last: 32767},
-		PolicyWarning: netpol.Off.Warning,
+		Dir:                  dir,
+		Listeners:            []net.Listener{listener},
+		AdvertiseAddr:        netip.MustParseAddrPort("172.30.0.1:6443"),
+		ServiceCIDRs:         []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
+		DNSAddrs:             []netip.Addr{netip.MustParseAddr("10.96.0.10")},
+		ClusterDomain:        "cluster.local",
+		NodePortRange:        apiserver.PortRange{First: 30000, Last: 32767},
+		NetworkPolicyWarning: netpol.Off.Warning,
 		Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if host, _, _ := net.SplitHostPort(addr); !net.ParseIP(host).IsLoopback() {
 				return nil, fmt.Errorf("a test would leave the machine to %s", addr)

@@ -33,7 +33,7 @@ const (
 // Every heartbeat needs a new revision, although etcd does not see it. So the Mirror has its own numbering: etcd's
 // revision R becomes R*revisionScale, and the heartbeats after it count up from there. Revisions never go back, even
 // after a crash, and an object that was written to disk keeps its revision.
-type Mirror struct {
+type HeartbeatMirror struct {
 	etcd        *clientv3.Client
 	isHeartbeat func(ctx context.Context, key string) bool
 
@@ -51,16 +51,16 @@ type Mirror struct {
 	changed          chan struct{} // closed and replaced to wake the watches
 }
 
-// NewMirror loads the keys with a prefix into memory. Until Close, these keys must be accessed only through the Mirror.
-// An update for which isHeartbeat returns true is not written to disk, and is lost in a crash.
-func (s *Store) NewMirror(ctx context.Context, prefix string,
-	isHeartbeat func(ctx context.Context, key string) bool) (*Mirror, error) {
+// NewHeartbeatMirror loads the keys with a prefix into memory. Until Close, these keys must be accessed only through
+// the Mirror. An update for which isHeartbeat returns true is not written to disk, and is lost in a crash.
+func (s *Store) NewHeartbeatMirror(ctx context.Context, prefix string,
+	isHeartbeat func(ctx context.Context, key string) bool) (*HeartbeatMirror, error) {
 	// Advance etcd's revision. Otherwise, after a crash, new heartbeats would reuse the revisions of the lost ones.
 	if _, err := s.bumpRevision(ctx); err != nil {
 		return nil, err
 	}
 
-	m := &Mirror{
+	m := &HeartbeatMirror{
 		etcd:        s.NewClient(),
 		isHeartbeat: isHeartbeat,
 		unsavedKeys: map[string]bool{},
@@ -88,7 +88,7 @@ func (s *Store) NewMirror(ctx context.Context, prefix string,
 
 // Client returns an etcd client that reads and writes the Mirror. It supports only the calls that upstream's storage
 // makes for objects without a TTL, and need not be closed.
-func (m *Mirror) Client() *kubernetes.Client {
+func (m *HeartbeatMirror) Client() *kubernetes.Client {
 	client := clientv3.NewCtxClient(context.Background())
 	client.KV = clientv3.NewKVFromKVClient(adapter.KvServerToKvClient(&mirrorReader{m: m}), client)
 	client.Watcher = mirrorWatcher{m}
@@ -96,14 +96,14 @@ func (m *Mirror) Client() *kubernetes.Client {
 }
 
 // CompactRevision implements etcd3.Compactor. It returns the oldest revision that can still be read.
-func (m *Mirror) CompactRevision() int64 {
+func (m *HeartbeatMirror) CompactRevision() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.oldestRevision
 }
 
 // Close saves the last heartbeats for the next start.
-func (m *Mirror) Close(ctx context.Context) error {
+func (m *HeartbeatMirror) Close(ctx context.Context) error {
 	m.writeMu.Lock()
 	defer m.writeMu.Unlock()
 	defer m.etcd.Close()
@@ -117,7 +117,7 @@ func (m *Mirror) Close(ctx context.Context) error {
 
 // write replaces the value of a key if the key is at the expected revision. An expected revision of 0 means that the
 // key must not exist. A nil next deletes the key. On a conflict, the response has the current value.
-func (m *Mirror) write(ctx context.Context, key string, expected int64,
+func (m *HeartbeatMirror) write(ctx context.Context, key string, expected int64,
 	next *mvccpb.KeyValue) (kubernetes.PutResponse, error) {
 	m.writeMu.Lock()
 	defer m.writeMu.Unlock()
@@ -149,7 +149,7 @@ func (m *Mirror) write(ctx context.Context, key string, expected int64,
 }
 
 // save writes a key to etcd, or deletes it if kv is nil. It returns etcd's new revision.
-func (m *Mirror) save(ctx context.Context, key string, kv *mvccpb.KeyValue) (int64, error) {
+func (m *HeartbeatMirror) save(ctx context.Context, key string, kv *mvccpb.KeyValue) (int64, error) {
 	op := clientv3.OpDelete(key)
 	if kv != nil {
 		op = clientv3.OpPut(key, string(kv.Value))
@@ -163,7 +163,7 @@ func (m *Mirror) save(ctx context.Context, key string, kv *mvccpb.KeyValue) (int
 }
 
 // applyWrite makes a write visible to readers and watches. old is nil for a creation, and next is nil for a deletion.
-func (m *Mirror) applyWrite(key string, revision int64, old, next *mvccpb.KeyValue) {
+func (m *HeartbeatMirror) applyWrite(key string, revision int64, old, next *mvccpb.KeyValue) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -217,7 +217,7 @@ func inRange(key, first, end string) bool { return key == first || (key > first 
 // mirrorReader answers the reads of a Mirror's client.
 type mirrorReader struct {
 	etcdserverpb.UnimplementedKVServer
-	m *Mirror
+	m *HeartbeatMirror
 }
 
 func (r *mirrorReader) Range(_ context.Context, q *etcdserverpb.RangeRequest) (*etcdserverpb.RangeResponse, error) {
@@ -274,7 +274,7 @@ func (r *mirrorReader) Range(_ context.Context, q *etcdserverpb.RangeRequest) (*
 // mirrorWriter sends the puts and deletes of an etcd client to the Mirror.
 type mirrorWriter struct {
 	kubernetes.Client
-	m *Mirror
+	m *HeartbeatMirror
 }
 
 func (w mirrorWriter) OptimisticPut(ctx context.Context, key string, value []byte, expected int64,

@@ -11,8 +11,8 @@ import (
 func TestOnlyHeartbeatsStayInMemory(t *testing.T) {
 	s, ctx := start(t, t.TempDir()), t.Context()
 	defer s.Stop()
-	open := func() (*Mirror, kubernetes.Interface) {
-		m, err := s.NewMirror(ctx, "/l/", func(_ context.Context, key string) bool { return key == "/l/node" })
+	open := func() (*HeartbeatMirror, kubernetes.Interface) {
+		m, err := s.NewHeartbeatMirror(ctx, "/l/", func(_ context.Context, key string) bool { return key == "/l/node" })
 		must(t, err)
 		return m, m.Client().Kubernetes
 	}

@@ -10,7 +10,7 @@ import (
 
 func TestAMirrorKeepsTheEventsOfFiveMinutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &Mirror{values: map[string]*mvccpb.KeyValue{}, changed: make(chan struct{})}
+		m := &HeartbeatMirror{values: map[string]*mvccpb.KeyValue{}, changed: make(chan struct{})}
 		for second := int64(1); second <= 1000; second++ {
 			time.Sleep(time.Second)
 			m.applyWrite("lease", second, m.values["lease"], &mvccpb.KeyValue{})

@@ -10,7 +10,7 @@ import (
 
 // mirrorWatcher implements clientv3.Watcher for a Mirror. A watch must name its start revision, and its events always
 // include the previous value.
-type mirrorWatcher struct{ m *Mirror }
+type mirrorWatcher struct{ m *HeartbeatMirror }
 
 func (w mirrorWatcher) Close() error { return nil }
 
@@ -62,7 +62,7 @@ type mirrorWatch struct {
 
 // nextResponse returns the next response of a watch, and advances its position. If there is nothing to send, wait is
 // non-nil, and is closed when the caller should try again.
-func (m *Mirror) nextResponse(w *mirrorWatch) (answer clientv3.WatchResponse, wait <-chan struct{}) {
+func (m *HeartbeatMirror) nextResponse(w *mirrorWatch) (answer clientv3.WatchResponse, wait <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -92,11 +92,11 @@ func (m *Mirror) nextResponse(w *mirrorWatch) (answer clientv3.WatchResponse, wa
 	return answer, m.changed
 }
 
-func (m *Mirror) eventsAfter(revision int64) []*clientv3.Event {
+func (m *HeartbeatMirror) eventsAfter(revision int64) []*clientv3.Event {
 	return m.events[sort.Search(len(m.events), func(i int) bool { return m.events[i].Kv.ModRevision > revision }):]
 }
 
-func (m *Mirror) wakeWatches() {
+func (m *HeartbeatMirror) wakeWatches() {
 	close(m.changed)
 	m.changed = make(chan struct{})
 }

@@ -68,8 +68,8 @@ const (
 		`"ips":[{"address":"127.0.0.1/8","interface":0}]}`
 )
 
-// IsInvocation reports whether arg0 is one of the names under which the binary runs as a CNI plugin.
-func IsInvocation(arg0 string) bool {
+// IsPluginName reports whether arg0 is one of the names under which the binary runs as a CNI plugin.
+func IsPluginName(arg0 string) bool {
 	base := filepath.Base(arg0)
 	return base == Name || base == LoopbackName
 }

@@ -120,7 +120,7 @@ func TestVersionNeedsNoDaemon(t *testing.T) {
 
 func TestIs(t *testing.T) {
 	for name, want := range map[string]bool{"/a/minato-cni": true, "loopback": true, "/usr/bin/minato": false} {
-		if IsInvocation(name) != want {
+		if IsPluginName(name) != want {
 			t.Errorf("Is(%q) = %v", name, !want)
 		}
 	}

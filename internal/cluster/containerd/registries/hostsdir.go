@@ -31,14 +31,14 @@ const (
 
 // ConfigError is a problem in the user's registry settings.
 type ConfigError struct {
-	Err      error // includes the path of the faulty file
-	Broken   bool  // pulls fail; false if a setting is merely ignored
-	registry string
+	Err         error // includes the path of the faulty file
+	BreaksPulls bool  // pulls fail; false if a setting is merely ignored
+	registry    string
 }
 
 func (e ConfigError) String() string {
 	switch {
-	case !e.Broken:
+	case !e.BreaksPulls:
 		return e.Err.Error()
 	case e.registry == defaultDirName:
 		return fmt.Sprintf("%v; pulls fail until you fix this, or start with another --registry-hosts", e.Err)
@@ -46,16 +46,16 @@ func (e ConfigError) String() string {
 	return fmt.Sprintf("%v; pulls from %s fail until you fix this", e.Err, e.registry)
 }
 
-// Check returns the problems in the user's directory of registry settings. It returns nil if source is empty.
-func Check(source string) []ConfigError { return collectErrors(readRegistries(source)) }
+// CheckSettings returns the problems in the user's directory of registry settings. It returns nil if source is empty.
+func CheckSettings(source string) []ConfigError { return collectErrors(readRegistries(source)) }
 
 func collectErrors(registries map[string]registry) (errs []ConfigError) {
 	for _, name := range slices.Sorted(maps.Keys(registries)) {
 		if err := registries[name].err; err != nil {
-			errs = append(errs, ConfigError{Err: err, Broken: true, registry: name})
+			errs = append(errs, ConfigError{Err: err, BreaksPulls: true, registry: name})
 		}
 		for _, err := range registries[name].ignoredSettings {
-			errs = append(errs, ConfigError{Err: err, Broken: false, registry: name})
+			errs = append(errs, ConfigError{Err: err, BreaksPulls: false, registry: name})
 		}
 	}
 	return errs

@@ -70,7 +70,7 @@ header."x-b" = ["2","3"]
 		if got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
-		if len(problems) != 1 || problems[0].Broken || !strings.Contains(problems[0].String(), `"z.lan".insecure`) {
+		if len(problems) != 1 || problems[0].BreaksPulls || !strings.Contains(problems[0].String(), `"z.lan".insecure`) {
 			t.Errorf("problems %v, want a warning of the unknown key", problems)
 		}
 		f.SourceDir = ""
@@ -90,7 +90,7 @@ func TestABrokenFolderIsNamedAndLeavesOnlyLoadedImages(t *testing.T) {
 	} {
 		f := folderOf(t, map[string]string{"quay.io/hosts.toml": text, "ghcr.io/hosts.toml": `server = "http://a"`})
 		got, problems := synced(t, f, "quay.io")
-		if len(problems) != 1 || !problems[0].Broken || !strings.Contains(problems[0].String(), want) ||
+		if len(problems) != 1 || !problems[0].BreaksPulls || !strings.Contains(problems[0].String(), want) ||
 			!strings.Contains(problems[0].String(), "quay.io/hosts.toml") {
 			t.Errorf("%s: problems %v, want %s", text, problems, want)
 		}
@@ -103,7 +103,7 @@ func TestABrokenFolderIsNamedAndLeavesOnlyLoadedImages(t *testing.T) {
 	}
 	for _, source := range []string{filepath.Join(t.TempDir(), "gone"),
 		folderOf(t, map[string]string{hostsFile: ""}).SourceDir} {
-		if problems := Check(source); len(problems) != 1 || !problems[0].Broken {
+		if problems := CheckSettings(source); len(problems) != 1 || !problems[0].BreaksPulls {
 			t.Errorf("%s: problems %v", source, problems)
 		}
 	}

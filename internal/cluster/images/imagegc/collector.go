@@ -28,8 +28,8 @@ import (
 const (
 	HighThresholdPercent = 85 // percentage of disk usage at which images are removed
 	LowThresholdPercent  = 80 // percentage of disk usage at which the removal stops
-	MinAge               = 2 * time.Minute
-	Interval             = 5 * time.Minute
+	MinImageAge          = 2 * time.Minute
+	CollectInterval      = 5 * time.Minute
 )
 
 // DiskStats is the capacity and free space of the file system that holds the images.
@@ -83,7 +83,7 @@ type imageRecord struct {
 
 // Run calls Collect every Interval until ctx is canceled.
 func (c *Collector) Run(ctx context.Context) error {
-	tick := time.NewTicker(Interval)
+	tick := time.NewTicker(CollectInterval)
 	defer tick.Stop()
 
 	for {
@@ -177,7 +177,7 @@ func (c *Collector) findUnusedImages(ctx context.Context, now time.Time) (unused
 		c.recordsByID[image.Id] = record
 
 		isPinned := image.Pinned || hasNameIn(image, pinned)
-		isOldEnough := now.Sub(record.firstSeenAt) >= MinAge
+		isOldEnough := now.Sub(record.firstSeenAt) >= MinImageAge
 		if !isPinned && record.lastUsedAt.Before(now) && isOldEnough {
 			unused = append(unused, image)
 		}

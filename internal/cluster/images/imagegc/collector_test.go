@@ -70,7 +70,7 @@ func TestImagesGoWhenTheDiskIsFullAndNoEarlier(t *testing.T) {
 		if err := c.Collect(t.Context(), now); len(s.removed) > 0 {
 			t.Errorf("%d free: images of unknown age went: %v, %v", free, s.removed, err)
 		}
-		if err := c.Collect(t.Context(), now.Add(MinAge)); err != nil || len(s.removed) != want {
+		if err := c.Collect(t.Context(), now.Add(MinImageAge)); err != nil || len(s.removed) != want {
 			t.Errorf("%d free: %v went, %v, want %d", free, s.removed, err, want)
 		}
 	}
@@ -107,7 +107,7 @@ func TestWhatIsUsedLoadedOrPinnedStays(t *testing.T) {
 	if err := c.Collect(t.Context(), now); err == nil || !strings.Contains(err.Error(), "the disk is 100% full") {
 		t.Errorf("a full disk is not told: %v", err)
 	}
-	_ = c.Collect(t.Context(), now.Add(MinAge)) // reports it again
+	_ = c.Collect(t.Context(), now.Add(MinImageAge)) // reports it again
 	if !slices.Equal(s.removed, []string{"other"}) || !slices.Equal(s.told, []string{"docker.io/library/other:latest"}) {
 		t.Errorf("%v went, and Removed was told of %v", s.removed, s.told)
 	}

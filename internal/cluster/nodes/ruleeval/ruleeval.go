@@ -29,7 +29,7 @@ type Packet struct {
 	Protocol    byte
 	Port        uint16 // the destination port
 	established bool   // it belongs to a connection that exists
-	Translated  bool   // its connection has DNAT
+	IsDNAT      bool   // its connection has DNAT
 }
 
 // Link identifies a network interface.
@@ -48,7 +48,7 @@ func (p Packet) Reply() Packet {
 		Dst:         p.Src,
 		Protocol:    p.Protocol,
 		established: true,
-		Translated:  p.Translated,
+		IsDNAT:      p.IsDNAT,
 	}
 	if p.Hook == nfnl.Input {
 		r.Hook = nfnl.Output
@@ -97,11 +97,12 @@ func NewEvaluator(conn *nfnl.Conn, family nfnl.Family, ch nfnl.Chain, p Packet) 
 	}
 }
 
-// Visited returns the outcome of each chain that the packet has passed.
-func (e *Evaluator) Visited() map[string]Outcome { return e.visited }
+// VisitedChains returns the outcome of each chain that the packet has passed.
+func (e *Evaluator) VisitedChains() map[string]Outcome { return e.visited }
 
-// DropsAt names the rule or chain policy that drops the packet in base chain ch. It returns "" if the packet may pass.
-func (e *Evaluator) DropsAt(ch nfnl.Chain) (string, error) {
+// FindDroppingRule names the rule or chain policy that drops the packet in base chain ch. It returns "" if the packet
+// may pass.
+func (e *Evaluator) FindDroppingRule(ch nfnl.Chain) (string, error) {
 	o := e.evalChain(ch.Name)
 	switch {
 	case e.firstErr != nil, o.mayAccept, o.mayReturn && !ch.PolicyDrop:
@@ -267,7 +268,7 @@ func (e *Evaluator) loadConntrack(key uint32) partialBits {
 	case unix.NFT_CT_STATUS:
 		// Only the DNAT bit of the status is known.
 		status := partialBits{make([]byte, 4), nfnl.NativeU32(nfnl.CtStatusDNAT)}
-		if e.Translated {
+		if e.IsDNAT {
 			status.value = status.knownMask
 		}
 		return status
@@ -341,7 +342,7 @@ func (e *Evaluator) evalXTablesMatch(x nfnl.Expr) (matches, known bool) {
 			break
 		}
 		wanted := uint32(binary.NativeEndian.Uint16(info[stateMaskAt:]))
-		matches = wanted&e.conntrackState() != 0 || (e.Translated && wanted&xtables.StateDNAT != 0)
+		matches = wanted&e.conntrackState() != 0 || (e.IsDNAT && wanted&xtables.StateDNAT != 0)
 		// We do not know whether the connection is SNATed. So if the rule also lists the SNAT state, it may still match.
 		return matches, matches || wanted&stateSNAT == 0
 	}

@@ -28,8 +28,9 @@ type Plan struct {
 	Name model.ServiceName
 	// ServicePlan is nil if the Service needs no elements.
 	*nftables.ServicePlan
-	// Reap deletes the frontends that are no longer in the plan. Without it they stay and keep their endpoints.
-	Reap bool
+	// DeleteRemovedFrontends deletes the frontends that are no longer in the plan. Without it they stay and keep their
+	// endpoints.
+	DeleteRemovedFrontends bool
 	// WantsFrontend reports whether the plan of another Service contains a frontend. Assign calls it only if two Services
 	// have the same frontend.
 	WantsFrontend func(model.ServiceName, nftables.Key) bool
@@ -43,7 +44,7 @@ func (p *Plan) conflictsWith(owner *service, key nftables.Key) bool {
 
 // Change holds the operations that bring one Service from its current State to its plan.
 type Change struct {
-	// NeedsReap is true if removed frontends were kept because Plan.Reap was not set.
+	// NeedsReap is true if removed frontends were kept because Plan.DeleteRemovedFrontends was not set.
 	NeedsReap bool
 
 	steps           [NumSteps]stepOperations
@@ -170,14 +171,14 @@ func (a *assignment) choosePoolIDs() error {
 		if !exists {
 			continue
 		}
-		owner := a.oldState.poolByID(current.Pool).owner
+		owner := a.oldState.poolByID(current.PoolID).owner
 		if a.plan.conflictsWith(owner, frontend.Key) {
 			return &ConflictError{Key: frontend.Key, Owner: owner.name}
 		}
 		// After a restart, the kernel's pools have no known owner. Reuse the pool that this frontend already points to, if
 		// its label names the same Service port.
 		if owner == nil && pool.id == 0 && current.poolLabel == pool.label {
-			pool.id = current.Pool
+			pool.id = current.PoolID
 		}
 	}
 
@@ -204,13 +205,13 @@ func (a *assignment) initPools() error {
 			continue
 		}
 
-		if size := max(len(planned.Endpoints), planned.Class.Slots); size > rules.MaxSlots {
-			advice := fmt.Sprintf("spread the endpoints of port %q over more Services", key.Port)
+		if size := max(len(planned.Endpoints), planned.Class.SlotCount); size > rules.MaxSlots {
+			advice := fmt.Sprintf("spread the endpoints of port %q over more Services", key.PortName)
 			return &TooLargeError{Advice: advice, Count: size, Limit: rules.MaxSlots}
 		}
 
 		// The label is stored as a comment in the kernel, and identifies the pool after a restart.
-		label := fmt.Sprintf("%s %s/%s %s", a.plan.Name, key.Port, key.Protocol, key.Policy)
+		label := fmt.Sprintf("%s %s/%s %s", a.plan.Name, key.PortName, key.Protocol, key.Policy)
 		if n := len(label); n > nfnl.MaxCommentLen {
 			return &TooLargeError{Advice: "shorten the names of Service and port", Count: n, Limit: nfnl.MaxCommentLen}
 		}
@@ -228,7 +229,7 @@ func (a *assignment) plannedFrontends() iter.Seq2[*nftables.Frontend, *assignedP
 			if f.Addr.Is6() != a.oldState.is6 {
 				continue
 			}
-			if !yield(f, &a.pools[f.Pool]) {
+			if !yield(f, &a.pools[f.PoolIndex]) {
 				return
 			}
 		}
@@ -248,7 +249,7 @@ func nextFreeID[V any](last *uint32, taken map[uint32]V) uint32 {
 
 // syncPool brings the slots, counters and source ranges of a pool in line with the plan.
 func (a *assignment) syncPool(pool *assignedPool, want *nftables.Pool) {
-	if want.Slots == nil {
+	if want.SlotsPerEndpoint == nil {
 		a.syncSlots(pool.id, want.Endpoints)
 	} else {
 		a.syncWeightedSlots(pool.id, want)
@@ -267,9 +268,9 @@ func (a *assignment) addCounters(pool *assignedPool, want *nftables.Pool) {
 
 		verdict := model.Verdict(i)
 		forSourceRanges := verdict == model.Drop && len(pool.sourceRanges) > 0
-		forUnserved := verdict == model.NoBackendVerdict(want.Key.Protocol) && want.Class.Unserved > 0
+		forUnserved := verdict == model.NoBackendVerdict(want.Key.Protocol) && want.Class.NoBackendFraction > 0
 		if verdict == want.Class.Verdict || forSourceRanges || forUnserved {
-			a.addElement(StepPrepare, rules.Element{Set: rules.SetCount, Pool: pool.id, Verdict: verdict})
+			a.addElement(StepPrepare, rules.Element{Set: rules.PoolCounterSet, PoolID: pool.id, Verdict: verdict})
 		}
 	}
 }
@@ -286,14 +287,14 @@ func (a *assignment) syncSourceRanges(pool *assignedPool) {
 	want := map[netip.Prefix]bool{}
 	for _, cidr := range pool.sourceRanges {
 		if !want[cidr] && !have[cidr] {
-			a.addElement(StepPrepare, rules.Element{Set: rules.SetSourceRanges, Pool: pool.id, Prefix: cidr})
+			a.addElement(StepPrepare, rules.Element{Set: rules.SourceRangeSet, PoolID: pool.id, Prefix: cidr})
 		}
 		want[cidr] = true
 	}
 
 	for cidr := range have {
 		if !want[cidr] {
-			a.deleteElement(StepPrepare, rules.Element{Set: rules.SetSourceRanges, Pool: pool.id, Prefix: cidr})
+			a.deleteElement(StepPrepare, rules.Element{Set: rules.SourceRangeSet, PoolID: pool.id, Prefix: cidr})
 		}
 	}
 }
@@ -303,7 +304,7 @@ func (a *assignment) updateFrontends() {
 	for frontend, pool := range a.plannedFrontends() {
 		class := pool.class
 		class.HasSourceRanges = len(frontend.SourceRanges) > 0
-		a.updateFrontend(frontend.Key, Frontend{Pool: pool.id, Class: class, poolLabel: pool.label})
+		a.updateFrontend(frontend.Key, Frontend{PoolID: pool.id, Class: class, poolLabel: pool.label})
 		a.setMasquerade(frontend.Key, frontend.Masquerade)
 	}
 }
@@ -315,7 +316,7 @@ func (a *assignment) updateFrontend(key nftables.Key, want Frontend) {
 		a.frontendUpdates = append(a.frontendUpdates, frontendUpdate{key: key, frontend: want})
 	}
 
-	for _, class := range []rules.Class{want.Class.Base(), want.Class} {
+	for _, class := range []rules.Class{want.Class.WithoutSourceRanges(), want.Class} {
 		isStatic := class == rules.RejectClass || class == rules.DropClass
 		if !isStatic && !a.oldState.classes[class] {
 			a.newClasses = append(a.newClasses, class)
@@ -326,7 +327,7 @@ func (a *assignment) updateFrontend(key nftables.Key, want Frontend) {
 // setMasquerade turns masquerading for a frontend on or off. It is turned on before the frontend is updated, and turned
 // off only afterwards.
 func (a *assignment) setMasquerade(key nftables.Key, want bool) {
-	e := rules.Element{Set: rules.SetMasquerade, Key: key}
+	e := rules.Element{Set: rules.MasqueradeSet, Key: key}
 	have := a.oldState.masqueraded[key]
 	switch {
 	case want && !have:
@@ -337,7 +338,7 @@ func (a *assignment) setMasquerade(key nftables.Key, want bool) {
 }
 
 // removeUnplanned deletes what the plan no longer contains for one pool: its frontends, its source ranges, or the whole
-// pool. If Plan.Reap is false, a removed frontend is kept for now, and so is its pool.
+// pool. If Plan.DeleteRemovedFrontends is false, a removed frontend is kept for now, and so is its pool.
 func (a *assignment) removeUnplanned(key nftables.PoolKey, poolID uint32) {
 	i, isPlanned := slices.BinarySearchFunc(a.plan.Pools, key, func(p nftables.Pool, k nftables.PoolKey) int {
 		return p.Key.Compare(k)
@@ -349,7 +350,7 @@ func (a *assignment) removeUnplanned(key nftables.PoolKey, poolID uint32) {
 		if _, _, ok := a.plan.Frontend(frontendKey); ok {
 			continue
 		}
-		if a.plan.Reap {
+		if a.plan.DeleteRemovedFrontends {
 			a.frontendUpdates = append(a.frontendUpdates, frontendUpdate{key: frontendKey, deleted: true})
 			a.setMasquerade(frontendKey, false)
 			continue
@@ -374,11 +375,11 @@ func (a *assignment) removeUnplanned(key nftables.PoolKey, poolID uint32) {
 	// No removed frontend uses the pool any more, so delete the elements that the plan no longer needs.
 	deleteOnClean := func(e rules.Element) { a.deleteElement(StepClean, e) }
 	if !isPlanned || len(a.pools[i].sourceRanges) == 0 {
-		pool.forEachElement(poolID, rules.SetSourceRanges, deleteOnClean)
+		pool.forEachElement(poolID, rules.SourceRangeSet, deleteOnClean)
 	}
 	if !isPlanned {
 		a.syncSlots(poolID, nil) // deletes all slots and endpoints
-		pool.forEachElement(poolID, rules.SetCount, deleteOnClean)
+		pool.forEachElement(poolID, rules.PoolCounterSet, deleteOnClean)
 		a.removedPools = append(a.removedPools, key)
 	}
 }
@@ -386,10 +387,10 @@ func (a *assignment) removeUnplanned(key nftables.PoolKey, poolID uint32) {
 // collectAddrs records the addresses that the Service needs in the address sets, such as its ClusterIPs.
 func (a *assignment) collectAddrs() {
 	addrsBySet := map[rules.SetName][]netip.Addr{
-		rules.SetHairpin:     a.plan.HairpinIPs,
-		rules.SetVIP:         a.plan.ClusterIPs,
-		rules.SetLB:          a.plan.LoadBalancerIPs,
-		rules.SetPassthrough: a.plan.PassthroughIPs,
+		rules.HairpinSet:        a.plan.HairpinIPs,
+		rules.ClusterIPSet:      a.plan.ClusterIPs,
+		rules.LoadBalancerIPSet: a.plan.LoadBalancerIPs,
+		rules.PassthroughIPSet:  a.plan.PassthroughIPs,
 	}
 	for set, addrs := range addrsBySet {
 		for _, addr := range addrs {
@@ -398,13 +399,13 @@ func (a *assignment) collectAddrs() {
 			}
 		}
 	}
-	if a.plan.Reap {
+	if a.plan.DeleteRemovedFrontends {
 		return
 	}
 
 	// Until Reap, keep the removed ClusterIPs and LoadBalancer IPs, so that their unused ports stay closed.
 	for _, old := range a.oldService.addrs {
-		closesPorts := old.set == rules.SetVIP || old.set == rules.SetLB
+		closesPorts := old.set == rules.ClusterIPSet || old.set == rules.LoadBalancerIPSet
 		if closesPorts && !slices.Contains(a.service.addrs, old) {
 			a.service.addrs = append(a.service.addrs, old)
 		}

@@ -29,7 +29,7 @@ func newKernelInWords() *kernelInWords { return &kernelInWords{NewState(rules.IP
 func (k *kernelInWords) assign(t *testing.T, reap bool, endpoints ...int) string {
 	t.Helper()
 	c, err := Assign(k.state, Plan{Name: model.ServiceName{Namespace: "default", Name: "web"},
-		ServicePlan: planOf(endpoints), Reap: reap})
+		ServicePlan: planOf(endpoints), DeleteRemovedFrontends: reap})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +43,7 @@ func (k *kernelInWords) assign(t *testing.T, reap bool, endpoints ...int) string
 			ops = append(ops, "-"+inShort(*e))
 		}
 		for e := range all.Add {
-			if e.Set != rules.SetClass { // depends on what other Services need
+			if e.Set != rules.ClassChainMap { // depends on what other Services need
 				ops = append(ops, "+"+inShort(*e))
 			}
 		}
@@ -57,23 +57,23 @@ func (k *kernelInWords) assign(t *testing.T, reap bool, endpoints ...int) string
 
 func inShort(e rules.Element) string {
 	switch e.Set {
-	case rules.SetSlot:
-		if e.Endpoint == 0 {
+	case rules.PoolSlotMap:
+		if e.EndpointID == 0 {
 			return fmt.Sprintf("slot(%d)", e.Slot)
 		}
-		return fmt.Sprintf("slot(%d->%d)", e.Slot, e.Endpoint)
-	case rules.SetEndpoint:
-		if !e.Target.IsValid() {
-			return fmt.Sprintf("ep(%d)", e.Endpoint)
+		return fmt.Sprintf("slot(%d->%d)", e.Slot, e.EndpointID)
+	case rules.EndpointAddrMap:
+		if !e.EndpointAddr.IsValid() {
+			return fmt.Sprintf("ep(%d)", e.EndpointID)
 		}
-		return fmt.Sprintf("ep(%d->%s)", e.Endpoint, e.Target.Addr())
-	case rules.SetService:
-		if e.Pool == 0 {
+		return fmt.Sprintf("ep(%d->%s)", e.EndpointID, e.EndpointAddr.Addr())
+	case rules.FrontendMap:
+		if e.PoolID == 0 {
 			return "svc"
 		}
 		return fmt.Sprintf("svc(%s)", e.Class)
-	case rules.SetCount:
-		return fmt.Sprintf("count(%d, %s)", e.Pool, e.Verdict)
+	case rules.PoolCounterSet:
+		return fmt.Sprintf("count(%d, %s)", e.PoolID, e.Verdict)
 	}
 	return string(e.Set)
 }
@@ -88,7 +88,7 @@ func planOf(endpoints []int) *nftables.ServicePlan {
 	for _, n := range endpoints {
 		p.Pools[0].Endpoints = append(p.Pools[0].Endpoints,
 			netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(n)}), 80))
-		p.Pools[0].Class = nftables.Class{Slots: len(endpoints)}
+		p.Pools[0].Class = nftables.Class{SlotCount: len(endpoints)}
 	}
 	return p
 }
@@ -143,7 +143,7 @@ func TestAssignChangesNothingButWhatItReturns(t *testing.T) {
 		}
 		for _, endpoints := range [][]int{{1, 4}, {}, nil, {1, 2, 3, 4, 5}} {
 			if _, err := Assign(k.state, Plan{Name: model.ServiceName{Namespace: "default", Name: "web"},
-				ServicePlan: planOf(endpoints), Reap: reap}); err != nil {
+				ServicePlan: planOf(endpoints), DeleteRemovedFrontends: reap}); err != nil {
 				t.Fatal(err)
 			}
 			if !reflect.DeepEqual(k.state, untouched.state) {
@@ -217,19 +217,24 @@ func TestAServiceOfMoreEndpointsThanAPoolCanHaveFails(t *testing.T) {
 
 func TestPoolIsRepairedFromAnyState(t *testing.T) {
 	for name, spoil := range map[string]func(s *State, pool uint32){
-		"slot missing":     func(s *State, p uint32) { s.Apply(rules.Element{Set: rules.SetSlot, Pool: p, Slot: 1}, true) },
-		"endpoint missing": func(s *State, p uint32) { s.Apply(rules.Element{Set: rules.SetEndpoint, Endpoint: 2}, true) },
+		"slot missing": func(s *State, p uint32) {
+			s.Apply(rules.Element{Set: rules.PoolSlotMap, PoolID: p, Slot: 1}, true)
+		},
+		"endpoint missing": func(s *State, p uint32) {
+			s.Apply(rules.Element{Set: rules.EndpointAddrMap, EndpointID: 2}, true)
+		},
 		"slot twice to one endpoint": func(s *State, p uint32) {
-			s.Apply(rules.Element{Set: rules.SetSlot, Pool: p, Slot: 1, Endpoint: 1}, false)
+			s.Apply(rules.Element{Set: rules.PoolSlotMap, PoolID: p, Slot: 1, EndpointID: 1}, false)
 		},
 		"slot to nowhere": func(s *State, p uint32) {
-			s.Apply(rules.Element{Set: rules.SetSlot, Pool: p, Slot: 0, Endpoint: 77}, false)
+			s.Apply(rules.Element{Set: rules.PoolSlotMap, PoolID: p, Slot: 0, EndpointID: 77}, false)
 		},
 		"slot too many": func(s *State, p uint32) {
-			s.Apply(rules.Element{Set: rules.SetSlot, Pool: p, Slot: 3, Endpoint: 3}, false)
+			s.Apply(rules.Element{Set: rules.PoolSlotMap, PoolID: p, Slot: 3, EndpointID: 3}, false)
 		},
 		"two endpoints of one address": func(s *State, p uint32) {
-			s.Apply(rules.Element{Set: rules.SetEndpoint, Endpoint: 2, Target: netip.MustParseAddrPort("10.0.0.1:80")}, false)
+			s.Apply(rules.Element{Set: rules.EndpointAddrMap, EndpointID: 2,
+				EndpointAddr: netip.MustParseAddrPort("10.0.0.1:80")}, false)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -17,9 +17,9 @@ type Step int
 
 // The steps, in the order in which they are committed.
 const (
-	StepPrepare Step = iota // adds endpoints, slots and chains, and reassigns slots
-	StepSwap                // points frontends at other pools and classes, or deletes them
-	StepClean               // deletes everything that is no longer referenced
+	StepPrepare         Step = iota // adds endpoints, slots and chains, and reassigns slots
+	StepSwitchFrontends             // points frontends at other pools and classes, or deletes them
+	StepClean                       // deletes everything that is no longer referenced
 	NumSteps
 )
 
@@ -56,13 +56,13 @@ func (b *Batch) Add(c Change) {
 	}
 
 	for _, class := range c.newClasses {
-		e := rules.Element{Set: rules.SetClass, Class: class}
+		e := rules.Element{Set: rules.ClassChainMap, Class: class}
 		if !slices.Contains(b.newClasses, e) {
 			b.newClasses = append(b.newClasses, e)
 		}
 	}
 
-	// Update the frontends in the State now, but save the kernel's version of each, for StepSwap and Rollback.
+	// Update the frontends in the State now, but save the kernel's version of each, for StepSwitchFrontends and Rollback.
 	for _, update := range c.frontendUpdates {
 		if _, saved := b.oldFrontends[update.key]; !saved {
 			current, exists := b.state.frontends[update.key]
@@ -132,8 +132,8 @@ func (b *Batch) Operations(step Step) Operations {
 func iterateElements(lists [][]rules.Element, fills []initialEndpoints) iter.Seq[*rules.Element] {
 	return func(yield func(*rules.Element) bool) {
 		if len(fills) > 0 {
-			endpoint := rules.Element{Set: rules.SetEndpoint}
-			slot := rules.Element{Set: rules.SetSlot}
+			endpoint := rules.Element{Set: rules.EndpointAddrMap}
+			slot := rules.Element{Set: rules.PoolSlotMap}
 			for _, f := range fills {
 				if !f.yieldElements(&endpoint, &slot, yield) {
 					return
@@ -158,7 +158,7 @@ func (b *Batch) sharedOperations(step Step) stepOperations {
 	switch step {
 	case StepPrepare:
 		ops.add = slices.Clone(b.newClasses)
-	case StepSwap:
+	case StepSwitchFrontends:
 		// Replace each frontend that differs from the kernel's version.
 		for key, old := range b.oldFrontends {
 			current, exists := b.state.frontends[key]
@@ -168,7 +168,7 @@ func (b *Batch) sharedOperations(step Step) stepOperations {
 			}
 
 			if existed {
-				ops.del = append(ops.del, rules.Element{Set: rules.SetService, Key: key})
+				ops.del = append(ops.del, rules.Element{Set: rules.FrontendMap, Key: key})
 			}
 			if exists {
 				ops.add = append(ops.add, current.toElement(key))
@@ -199,7 +199,7 @@ func (b *Batch) MarkCommitted(step Step, ops Operations) {
 	}
 
 	switch step {
-	case StepSwap:
+	case StepSwitchFrontends:
 		clear(b.oldFrontends) // the kernel has the new frontends, so there is nothing to roll back
 	case StepClean:
 		for _, c := range b.changes {

@@ -16,7 +16,7 @@ import (
 // Frontend returns the pool and class of the frontend with key k, and the Service that owns it.
 func (s *State) Frontend(k nftables.Key) (f Frontend, owner model.ServiceName, ok bool) {
 	f, ok = s.frontends[k]
-	return f, s.poolByID(f.Pool).ownerName(), ok
+	return f, s.poolByID(f.PoolID).ownerName(), ok
 }
 
 // ownerName returns the name of the Service that owns the pool, or the zero name if it has no owner.
@@ -63,20 +63,20 @@ func (s *State) Services() iter.Seq[model.ServiceName] { return maps.Keys(s.serv
 
 // IsClusterIP reports whether addr is programmed as a ClusterIP, whose unused ports refuse connections.
 func (s *State) IsClusterIP(addr netip.Addr) bool {
-	return s.addrs[addrElement{set: rules.SetVIP, addr: addr}].inKernel
+	return s.addrs[addrElement{set: rules.ClusterIPSet, addr: addr}].inKernel
 }
 
 // Len returns the number of elements in the set of frontends, masqueraded frontends, endpoints or classes. It returns 0
 // for any other set.
 func (s *State) Len(set rules.SetName) int {
 	switch set {
-	case rules.SetService:
+	case rules.FrontendMap:
 		return len(s.frontends)
-	case rules.SetMasquerade:
+	case rules.MasqueradeSet:
 		return len(s.masqueraded)
-	case rules.SetEndpoint:
+	case rules.EndpointAddrMap:
 		return len(s.endpoints)
-	case rules.SetClass:
+	case rules.ClassChainMap:
 		return len(s.classes)
 	}
 	return 0
@@ -94,12 +94,12 @@ func (s *State) OwnerLookup() func(rules.Element) model.ServiceName {
 
 	return func(e rules.Element) (owner model.ServiceName) {
 		switch e.Set {
-		case rules.SetService, rules.SetMasquerade:
+		case rules.FrontendMap, rules.MasqueradeSet:
 			_, owner, _ = s.Frontend(e.Key)
-		case rules.SetSlot:
-			owner = s.poolByID(e.Pool).ownerName()
-		case rules.SetEndpoint:
-			if p := poolsByEndpoint[e.Endpoint]; p != nil {
+		case rules.PoolSlotMap:
+			owner = s.poolByID(e.PoolID).ownerName()
+		case rules.EndpointAddrMap:
+			if p := poolsByEndpoint[e.EndpointID]; p != nil {
 				owner = p.ownerName()
 			}
 		}

@@ -60,7 +60,7 @@ func (a *assignment) syncSlots(poolID uint32, want []netip.AddrPort) {
 
 		switch {
 		case len(added) > 0 && oldExists && !used[oldID]: // a new endpoint takes over the ID of a removed one
-			a.replaceElement(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: oldID, Target: added[0]})
+			a.replaceElement(StepPrepare, rules.Element{Set: rules.EndpointAddrMap, EndpointID: oldID, EndpointAddr: added[0]})
 			slots[i] = oldID
 			used[oldID] = true
 			added = added[1:]
@@ -69,7 +69,7 @@ func (a *assignment) syncSlots(poolID uint32, want []netip.AddrPort) {
 			displaced = displaced[1:]
 		default: // a new endpoint gets a new ID
 			slots[i] = nextFreeID(&a.lastAllocatedIDs.endpoint, a.oldState.endpoints)
-			a.addElement(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: slots[i], Target: added[0]})
+			a.addElement(StepPrepare, rules.Element{Set: rules.EndpointAddrMap, EndpointID: slots[i], EndpointAddr: added[0]})
 			added = added[1:]
 		}
 		a.setSlot(poolID, i, oldID, slots[i])
@@ -80,7 +80,7 @@ func (a *assignment) syncSlots(poolID uint32, want []netip.AddrPort) {
 
 // setSlot reassigns a slot from one endpoint ID to another. from is 0 if the slot is new.
 func (a *assignment) setSlot(poolID uint32, slot int, from, to uint32) {
-	e := rules.Element{Set: rules.SetSlot, Pool: poolID, Slot: uint32(slot), Endpoint: to}
+	e := rules.Element{Set: rules.PoolSlotMap, PoolID: poolID, Slot: uint32(slot), EndpointID: to}
 	if from == 0 {
 		a.addElement(StepPrepare, e)
 	} else if from != to {
@@ -96,11 +96,11 @@ func (a *assignment) deleteSurplusSlots(poolID uint32, size int, used map[uint32
 			continue
 		}
 		if i >= size {
-			a.deleteElement(StepClean, rules.Element{Set: rules.SetSlot, Pool: poolID, Slot: uint32(i)})
+			a.deleteElement(StepClean, rules.Element{Set: rules.PoolSlotMap, PoolID: poolID, Slot: uint32(i)})
 		}
 		if _, exists := a.oldState.endpoints[ep]; exists && !used[ep] {
 			used[ep] = true // delete it only once, even if it is in several slots
-			a.deleteElement(StepClean, rules.Element{Set: rules.SetEndpoint, Endpoint: ep})
+			a.deleteElement(StepClean, rules.Element{Set: rules.EndpointAddrMap, EndpointID: ep})
 		}
 	}
 }
@@ -129,11 +129,11 @@ func (a *assignment) fillEmptyPool(poolID uint32, want []netip.AddrPort) {
 // returns false if yield stopped the iteration.
 func (f initialEndpoints) yieldElements(endpoint, slot *rules.Element, yield func(*rules.Element) bool) bool {
 	for i, id := range f.endpointIDs {
-		endpoint.Endpoint = id
-		endpoint.Target = f.endpointAddrs[i]
-		slot.Pool = f.poolID
+		endpoint.EndpointID = id
+		endpoint.EndpointAddr = f.endpointAddrs[i]
+		slot.PoolID = f.poolID
 		slot.Slot = uint32(i)
-		slot.Endpoint = id
+		slot.EndpointID = id
 		if !yield(endpoint) || !yield(slot) {
 			return false
 		}

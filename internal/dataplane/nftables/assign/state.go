@@ -56,7 +56,7 @@ type lastAllocatedIDs struct{ pool, endpoint uint32 }
 
 // Frontend is the pool and class that serve an address and port.
 type Frontend struct {
-	Pool      uint32
+	PoolID    uint32
 	Class     rules.Class
 	poolLabel string // the element's comment, which identifies the pool after a restart
 }
@@ -117,18 +117,18 @@ func (s *State) Delete(e rules.Element) { s.Apply(e, true) }
 // Apply adds an element to the State, or deletes it if del is true.
 func (s *State) Apply(e rules.Element, del bool) {
 	switch e.Set {
-	case rules.SetService:
-		s.setFrontend(e.Key, Frontend{Pool: e.Pool, Class: e.Class, poolLabel: e.Label}, del)
-	case rules.SetMasquerade:
+	case rules.FrontendMap:
+		s.setFrontend(e.Key, Frontend{PoolID: e.PoolID, Class: e.Class, poolLabel: e.PoolLabel}, del)
+	case rules.MasqueradeSet:
 		setOrDelete(s.masqueraded, e.Key, true, del)
-	case rules.SetEndpoint:
-		target := packedAddr{addr: e.Target.Addr().As16(), port: e.Target.Port()}
-		setOrDelete(s.endpoints, e.Endpoint, target, del)
-		s.lastAllocatedIDs.endpoint = max(s.lastAllocatedIDs.endpoint, e.Endpoint)
-	case rules.SetClass:
+	case rules.EndpointAddrMap:
+		target := packedAddr{addr: e.EndpointAddr.Addr().As16(), port: e.EndpointAddr.Port()}
+		setOrDelete(s.endpoints, e.EndpointID, target, del)
+		s.lastAllocatedIDs.endpoint = max(s.lastAllocatedIDs.endpoint, e.EndpointID)
+	case rules.ClassChainMap:
 		setOrDelete(s.classes, e.Class, true, del)
-	case rules.SetSlot, rules.SetSourceRanges, rules.SetCount:
-		s.editPool(e.Pool, func(p *pool) { p.applyElement(e, del) })
+	case rules.PoolSlotMap, rules.SourceRangeSet, rules.PoolCounterSet:
+		s.editPool(e.PoolID, func(p *pool) { p.applyElement(e, del) })
 	default: // a set that holds only addresses, such as the ClusterIPs
 		addr := addrElement{set: e.Set, addr: e.Key.Addr}
 		s.setAddrUsage(addr, addrUsage{refCount: s.addrs[addr].refCount, inKernel: !del})
@@ -166,15 +166,15 @@ func (s *State) setAddrUsage(addr addrElement, usage addrUsage) {
 // setFrontend stores or deletes a frontend, and updates the frontend lists of its old and new pool.
 func (s *State) setFrontend(key nftables.Key, frontend Frontend, del bool) {
 	old, existed := s.frontends[key]
-	poolChanged := old.Pool != frontend.Pool
+	poolChanged := old.PoolID != frontend.PoolID
 
 	if existed && (del || poolChanged) {
-		s.editPool(old.Pool, func(p *pool) {
+		s.editPool(old.PoolID, func(p *pool) {
 			p.frontends = slices.DeleteFunc(p.frontends, func(k nftables.Key) bool { return k == key })
 		})
 	}
 	if !del && (!existed || poolChanged) {
-		s.editPool(frontend.Pool, func(p *pool) { p.frontends = append(p.frontends, key) })
+		s.editPool(frontend.PoolID, func(p *pool) { p.frontends = append(p.frontends, key) })
 	}
 
 	setOrDelete(s.frontends, key, frontend, del)
@@ -213,18 +213,18 @@ func (s *State) poolByID(id uint32) *pool {
 // applyElement adds or deletes a source range, a counter or a slot of the pool.
 func (p *pool) applyElement(e rules.Element, del bool) {
 	switch e.Set {
-	case rules.SetSourceRanges:
+	case rules.SourceRangeSet:
 		if p.sourceRanges == nil {
 			p.sourceRanges = map[netip.Prefix]bool{}
 		}
 		setOrDelete(p.sourceRanges, e.Prefix, true, del)
-	case rules.SetCount:
+	case rules.PoolCounterSet:
 		p.hasCounter[e.Verdict] = !del
-	case rules.SetSlot:
+	case rules.PoolSlotMap:
 		for int(e.Slot) >= len(p.slots) {
 			p.slots = append(p.slots, 0)
 		}
-		p.slots[e.Slot] = e.Endpoint
+		p.slots[e.Slot] = e.EndpointID
 		if del {
 			p.slots[e.Slot] = 0
 		}
@@ -245,7 +245,7 @@ func (s *State) AddStaticElements() {
 // HasStaticElements reports whether the State has all elements that are installed together with the rules.
 func (s *State) HasStaticElements() bool {
 	return s.classes[rules.RejectClass] && s.classes[rules.DropClass] &&
-		s.poolByID(rules.FallbackCounter.Pool).hasCounter[rules.FallbackCounter.Verdict]
+		s.poolByID(rules.FallbackCounter.PoolID).hasCounter[rules.FallbackCounter.Verdict]
 }
 
 // ReserveEndpointID keeps an ID from being allocated, because session affinity entries may still refer to it.
@@ -256,23 +256,23 @@ func (s *State) ReserveEndpointID(endpoint uint32) {
 // ForEachElement calls yield for each element of one set, in any order.
 func (s *State) ForEachElement(set rules.SetName, yield func(rules.Element)) {
 	switch set {
-	case rules.SetService:
+	case rules.FrontendMap:
 		for k, f := range s.frontends {
 			yield(f.toElement(k))
 		}
-	case rules.SetMasquerade:
+	case rules.MasqueradeSet:
 		for k := range s.masqueraded {
 			yield(rules.Element{Set: set, Key: k})
 		}
-	case rules.SetEndpoint:
+	case rules.EndpointAddrMap:
 		for id, target := range s.endpoints {
-			yield(rules.Element{Set: set, Endpoint: id, Target: s.unpackAddr(target)})
+			yield(rules.Element{Set: set, EndpointID: id, EndpointAddr: s.unpackAddr(target)})
 		}
-	case rules.SetClass:
+	case rules.ClassChainMap:
 		for c := range s.classes {
 			yield(rules.Element{Set: set, Class: c})
 		}
-	case rules.SetSlot, rules.SetSourceRanges, rules.SetCount:
+	case rules.PoolSlotMap, rules.SourceRangeSet, rules.PoolCounterSet:
 		for id, p := range s.pools {
 			p.forEachElement(id, set, yield)
 		}
@@ -288,27 +288,27 @@ func (s *State) ForEachElement(set rules.SetName, yield func(rules.Element)) {
 // forEachElement calls yield for each of the pool's elements in one set. id is the pool's own ID.
 func (p *pool) forEachElement(id uint32, set rules.SetName, yield func(rules.Element)) {
 	switch set {
-	case rules.SetSlot:
+	case rules.PoolSlotMap:
 		for i, ep := range p.slots {
 			if ep != 0 {
-				yield(rules.Element{Set: set, Pool: id, Slot: uint32(i), Endpoint: ep})
+				yield(rules.Element{Set: set, PoolID: id, Slot: uint32(i), EndpointID: ep})
 			}
 		}
-	case rules.SetSourceRanges:
+	case rules.SourceRangeSet:
 		for prefix := range p.sourceRanges {
-			yield(rules.Element{Set: set, Pool: id, Prefix: prefix})
+			yield(rules.Element{Set: set, PoolID: id, Prefix: prefix})
 		}
-	case rules.SetCount:
+	case rules.PoolCounterSet:
 		for v, has := range p.hasCounter {
 			if has {
-				yield(rules.Element{Set: set, Pool: id, Verdict: model.Verdict(v)})
+				yield(rules.Element{Set: set, PoolID: id, Verdict: model.Verdict(v)})
 			}
 		}
 	}
 }
 
 func (f Frontend) toElement(k nftables.Key) rules.Element {
-	return rules.Element{Set: rules.SetService, Key: k, Pool: f.Pool, Class: f.Class, Label: f.poolLabel}
+	return rules.Element{Set: rules.FrontendMap, Key: k, PoolID: f.PoolID, Class: f.Class, PoolLabel: f.poolLabel}
 }
 
 func (a addrElement) toElement() rules.Element {

@@ -12,26 +12,26 @@ import (
 	"minato/internal/model"
 )
 
-// Sweep returns the change that deletes all elements that belong to no Service. These are left over from a previous
-// process, or from changes that failed halfway. Sweep visits every element, so it is used only after startup and after
-// errors.
-func Sweep(s *State) Change {
+// SweepOrphans returns the change that deletes all elements that belong to no Service. These are left over from a
+// previous process, or from changes that failed halfway. Sweep visits every element, so it is used only after startup
+// and after errors.
+func SweepOrphans(s *State) Change {
 	var change Change
 
 	// Delete the frontends whose pool has no owner, and note the classes that the others use.
 	usedClasses := map[rules.Class]bool{rules.RejectClass: true, rules.DropClass: true}
 	for key, frontend := range s.frontends {
-		if s.poolByID(frontend.Pool).owner == nil {
+		if s.poolByID(frontend.PoolID).owner == nil {
 			change.frontendUpdates = append(change.frontendUpdates, frontendUpdate{key: key, deleted: true})
 			continue
 		}
 		usedClasses[frontend.Class] = true
-		usedClasses[frontend.Class.Base()] = true
+		usedClasses[frontend.Class.WithoutSourceRanges()] = true
 	}
 
 	for key := range s.masqueraded {
-		if s.poolByID(s.frontends[key].Pool).owner == nil {
-			change.deleteElement(StepClean, rules.Element{Set: rules.SetMasquerade, Key: key})
+		if s.poolByID(s.frontends[key].PoolID).owner == nil {
+			change.deleteElement(StepClean, rules.Element{Set: rules.MasqueradeSet, Key: key})
 		}
 	}
 
@@ -49,13 +49,13 @@ func Sweep(s *State) Change {
 
 	for id := range s.endpoints {
 		if !usedEndpoints[id] {
-			change.deleteElement(StepClean, rules.Element{Set: rules.SetEndpoint, Endpoint: id})
+			change.deleteElement(StepClean, rules.Element{Set: rules.EndpointAddrMap, EndpointID: id})
 		}
 	}
 
 	for class := range s.classes {
 		if !usedClasses[class] {
-			change.deleteElement(StepClean, rules.Element{Set: rules.SetClass, Class: class})
+			change.deleteElement(StepClean, rules.Element{Set: rules.ClassChainMap, Class: class})
 		}
 	}
 
@@ -69,7 +69,7 @@ func Sweep(s *State) Change {
 
 // deletePoolElements deletes the slots, source ranges and counters of a pool, except for the fallback counter.
 func (c *Change) deletePoolElements(poolID uint32, p *pool) {
-	for _, set := range []rules.SetName{rules.SetSlot, rules.SetSourceRanges, rules.SetCount} {
+	for _, set := range []rules.SetName{rules.PoolSlotMap, rules.SourceRangeSet, rules.PoolCounterSet} {
 		p.forEachElement(poolID, set, func(e rules.Element) {
 			if e != rules.FallbackCounter {
 				c.deleteElement(StepClean, e.KeyOnly())
@@ -98,7 +98,7 @@ func FailClosed(previous *State, plan Plan) (change Change, exposed []nftables.K
 		if !exists || len(planned.SourceRanges) == 0 {
 			continue
 		}
-		pool := previous.poolByID(current.Pool)
+		pool := previous.poolByID(current.PoolID)
 		// The frontend belongs to another Service, so leave it alone.
 		if plan.conflictsWith(pool.owner, planned.Key) {
 			continue

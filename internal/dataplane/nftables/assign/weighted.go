@@ -14,7 +14,7 @@ import (
 // syncWeightedSlots is like syncSlots, for a pool in which an endpoint can have several slots. Each endpoint still has
 // a single ID. A slot is reassigned only if its endpoint has too many.
 func (a *assignment) syncWeightedSlots(poolID uint32, want *nftables.Pool) {
-	have := make([]uint32, want.Class.Slots)
+	have := make([]uint32, want.Class.SlotCount)
 	copy(have, a.oldState.poolByID(poolID).slots)
 
 	endpointIDs := a.assignEndpointIDs(poolID, want)
@@ -22,7 +22,7 @@ func (a *assignment) syncWeightedSlots(poolID uint32, want *nftables.Pool) {
 	missingSlots := map[uint32]int{} // by endpoint ID
 	for i, id := range endpointIDs {
 		used[id] = true
-		missingSlots[id] = want.Slots[i]
+		missingSlots[id] = want.SlotsPerEndpoint[i]
 	}
 
 	// Each endpoint keeps as many of its slots as it needs.
@@ -77,16 +77,22 @@ func (a *assignment) assignEndpointIDs(poolID uint32, want *nftables.Pool) []uin
 	// New endpoints reuse the IDs of removed ones, and so inherit their slots. Sort both lists by slot count, so that each
 	// new endpoint inherits about as many slots as it needs.
 	slices.SortStableFunc(removed, func(x, y uint32) int { return cmp.Compare(slotCounts[y], slotCounts[x]) })
-	slices.SortStableFunc(added, func(x, y int) int { return cmp.Compare(want.Slots[y], want.Slots[x]) })
+	slices.SortStableFunc(added, func(x, y int) int {
+		return cmp.Compare(want.SlotsPerEndpoint[y], want.SlotsPerEndpoint[x])
+	})
 
 	for rank, i := range added {
 		if rank < len(removed) {
 			ids[i] = removed[rank]
-			a.deleteElement(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: ids[i]})
+			a.deleteElement(StepPrepare, rules.Element{Set: rules.EndpointAddrMap, EndpointID: ids[i]})
 		} else {
 			ids[i] = nextFreeID(&a.lastAllocatedIDs.endpoint, a.oldState.endpoints)
 		}
-		a.addElement(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: ids[i], Target: want.Endpoints[i]})
+		a.addElement(StepPrepare, rules.Element{
+			Set:          rules.EndpointAddrMap,
+			EndpointID:   ids[i],
+			EndpointAddr: want.Endpoints[i],
+		})
 	}
 	return ids
 }

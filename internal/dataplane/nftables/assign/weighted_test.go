@@ -28,10 +28,10 @@ func (k *kernelInWords) weigh(t *testing.T, want weights) (added map[rules.SetNa
 	pool := &plan.Pools[0]
 	pool.Class, pool.Endpoints = nftables.Class{}, slices.SortedFunc(maps.Keys(want), netip.AddrPort.Compare)
 	for _, e := range pool.Endpoints {
-		pool.Slots, pool.Class.Slots = append(pool.Slots, want[e]), pool.Class.Slots+want[e]
+		pool.SlotsPerEndpoint, pool.Class.SlotCount = append(pool.SlotsPerEndpoint, want[e]), pool.Class.SlotCount+want[e]
 	}
-	if pool.Class.Slots == len(want) {
-		pool.Slots = nil
+	if pool.Class.SlotCount == len(want) {
+		pool.SlotsPerEndpoint = nil
 	}
 	key := plan.Frontends[0].Key
 	before := k.state.frontends[key]
@@ -48,18 +48,18 @@ func (k *kernelInWords) weigh(t *testing.T, want weights) (added map[rules.SetNa
 			added[e.Set]++
 		}
 		b.MarkCommitted(step, ops)
-		inUse := pool.Class.Slots
+		inUse := pool.Class.SlotCount
 		if step != StepClean {
-			inUse = max(inUse, int(before.Class.Slots))
+			inUse = max(inUse, int(before.Class.SlotCount))
 		}
-		for i, ep := range k.state.poolByID(k.state.frontends[key].Pool).slots[:inUse] {
+		for i, ep := range k.state.poolByID(k.state.frontends[key].PoolID).slots[:inUse] {
 			if _, ok := k.state.endpointAddr(ep); !ok {
 				t.Fatalf("after step %d, slot %d has no endpoint", step, i)
 			}
 		}
 	}
 	got := weights{}
-	for _, e := range k.state.Endpoints(k.state.frontends[key].Pool) {
+	for _, e := range k.state.Endpoints(k.state.frontends[key].PoolID) {
 		got[e]++
 	}
 	if !maps.Equal(got, want) || len(k.state.endpoints) != len(want) {
@@ -86,7 +86,7 @@ func TestAnyChangeOfWeightsWritesOnlyTheMissingSlots(t *testing.T) {
 				old += n
 			}
 			// The slots that a shrinking pool loses may have to be made up for.
-			if got, limit := k.weigh(t, want)[rules.SetSlot], missing+max(0, old-size); got > limit {
+			if got, limit := k.weigh(t, want)[rules.PoolSlotMap], missing+max(0, old-size); got > limit {
 				t.Fatalf("seed %d: %d slots are written from %v to %v, want at most %d", seed, got, before, want, limit)
 			}
 			if again := k.weigh(t, want); len(again) > 0 {
@@ -101,7 +101,7 @@ func TestReplacedEndpointsPassOnTheirSlots(t *testing.T) {
 	k := newKernelInWords()
 	k.weigh(t, weights{endpointAt(1): 192, endpointAt(2): 32, endpointAt(3): 32})
 	got := k.weigh(t, weights{endpointAt(9): 192, endpointAt(8): 32, endpointAt(3): 32})
-	if want := (map[rules.SetName]int{rules.SetEndpoint: 2}); !maps.Equal(got, want) {
+	if want := (map[rules.SetName]int{rules.EndpointAddrMap: 2}); !maps.Equal(got, want) {
 		t.Errorf("written are %v, want %v", got, want)
 	}
 }

@@ -57,7 +57,7 @@ func (a *Applier) checkAffinityUsage(conn Kernel) {
 // checkCapacity reads how full the session affinity map is, and stores the current warning in u. It returns that
 // warning only if the map has reached a higher level than before, so that each level is logged once.
 func (u *affinityUsage) checkCapacity(r tableReader) (warning string, err error) {
-	clients, counted, err := r.kernel.Count(r.ID, r.Name, rules.SetAffinity)
+	clients, counted, err := r.kernel.Count(r.ID, r.Name, rules.SessionAffinityMap)
 	if err != nil {
 		return "", err
 	}
@@ -136,7 +136,7 @@ func (r tableReader) collectAffinityMetrics(out chan<- prometheus.Metric, listed
 	overflows := rules.CountAffinityOverflows(listed)
 	out <- prometheus.MustNewConstMetric(affinityOverflowsDesc, prometheus.CounterValue, float64(overflows), family)
 
-	clients, counted, err := r.kernel.Count(r.ID, r.Name, rules.SetAffinity)
+	clients, counted, err := r.kernel.Count(r.ID, r.Name, rules.SessionAffinityMap)
 	switch {
 	case err != nil:
 		out <- prometheus.NewInvalidMetric(affinityClientsDesc, err)

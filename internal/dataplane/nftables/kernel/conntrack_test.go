@@ -98,8 +98,8 @@ func TestWhatADeadNodeDidNotAnswerIsForgotten(t *testing.T) {
 			Src: netip.AddrPortFrom(netip.MustParseAddr("10.244.1.9"), port),
 			Dst: netip.MustParseAddrPort("10.96.0.1:80"), ReplySrc: netip.MustParseAddrPort(to + ":8080"), State: state}
 	}
-	open, waits := flow(1, "10.244.2.3", "established"), flow(2, "10.244.2.3", nfnl.SYNSent)
-	others, elsewhere := flow(3, "10.244.1.4", nfnl.SYNSent), flow(4, "10.244.2.3", nfnl.SYNSent)
+	open, waits := flow(1, "10.244.2.3", "established"), flow(2, "10.244.2.3", nfnl.StateSYNSent)
+	others, elsewhere := flow(3, "10.244.1.4", nfnl.StateSYNSent), flow(4, "10.244.2.3", nfnl.StateSYNSent)
 	elsewhere.Dst = netip.MustParseAddrPort("10.96.0.2:80")
 	both := snapshot(web("a", 1, "10.244.2.3", "10.244.1.4"))
 	for name, one := range map[string]*model.Snapshot{
@@ -124,15 +124,15 @@ func TestWhatADeadNodeDidNotAnswerIsForgotten(t *testing.T) {
 func TestOnlyFlowsThatAreOverEndWithATerminatingEndpoint(t *testing.T) {
 	flow := func(to, state string, left time.Duration, unacknowledged bool) nfnl.Flow {
 		return nfnl.Flow{Family: nfnl.IPv4, Protocol: uint8(model.TCP), Dst: netip.MustParseAddrPort("10.96.0.1:80"),
-			ReplySrc: netip.MustParseAddrPort(to + ":8080"), State: state, TTL: left, Unacknowledged: unacknowledged}
+			ReplySrc: netip.MustParseAddrPort(to + ":8080"), State: state, TTL: left, HasUnackedData: unacknowledged}
 	}
 	kept := []nfnl.Flow{ // the pod may still run, if only its labels have changed
-		flow("10.244.2.3", nfnl.Established, 23*time.Hour, false),   // idle
-		flow("10.244.2.3", nfnl.Established, 4*time.Minute, false),  // the window is closed
-		flow("10.244.2.3", nfnl.Established, 299*time.Second, true), // data is on its way
-		flow("10.244.2.3", "fin wait", time.Minute, true),           // one end still sends
-		flow("10.244.1.4", nfnl.Established, 4*time.Minute, true)}
-	all := append(slices.Clone(kept), flow("10.244.2.3", nfnl.Established, 4*time.Minute, true))
+		flow("10.244.2.3", nfnl.StateEstablished, 23*time.Hour, false),   // idle
+		flow("10.244.2.3", nfnl.StateEstablished, 4*time.Minute, false),  // the window is closed
+		flow("10.244.2.3", nfnl.StateEstablished, 299*time.Second, true), // data is on its way
+		flow("10.244.2.3", "fin wait", time.Minute, true),                // one end still sends
+		flow("10.244.1.4", nfnl.StateEstablished, 4*time.Minute, true)}
+	all := append(slices.Clone(kept), flow("10.244.2.3", nfnl.StateEstablished, 4*time.Minute, true))
 	ready := snapshot(web("a", 1, "10.244.2.3", "10.244.1.4"))
 	draining := snapshot(terminating(web("a", 1, "10.244.2.3", "10.244.1.4")))
 	removed := edited(draining, web("a", 1, "10.244.1.4")).ForNode(theNode)
@@ -168,7 +168,7 @@ func TestOnlyFlowsThatAreOverEndWithATerminatingEndpoint(t *testing.T) {
 func TestFlowsToAnEndpointThatIsBackStay(t *testing.T) {
 	waits := nfnl.Flow{Family: nfnl.IPv4, Protocol: uint8(model.TCP), Src: netip.MustParseAddrPort("10.244.1.9:1"),
 		Dst: netip.MustParseAddrPort("10.96.0.1:80"), ReplySrc: netip.MustParseAddrPort("10.244.2.3:8080"),
-		State: nfnl.SYNSent}
+		State: nfnl.StateSYNSent}
 	ct := &flows{flows: []nfnl.Flow{waits}}
 	both := snapshot(web("a", 1, "10.244.2.3", "10.244.1.4"))
 	one := edited(both, web("a", 1, "10.244.1.4")).ForNode(theNode)
@@ -224,9 +224,10 @@ func TestConnectionsFromBeforeTheRulesAreForgotten(t *testing.T) {
 		return nfnl.Flow{Family: nfnl.IPv4, Protocol: uint8(model.TCP), Dst: netip.MustParseAddrPort(to),
 			ReplySrc: netip.MustParseAddrPort(cmp.Or(translated, to)), State: state}
 	}
-	kept := []nfnl.Flow{flow("10.96.0.1:80", "10.244.2.3:8080", nfnl.SYNSent), flow("10.96.0.1:80", "", "established"),
-		flow("192.0.2.1:80", "", nfnl.SYNSent), flow("192.0.2.1:30001", "", nfnl.SYNSent)}
-	ct := &flows{flows: append(slices.Clone(kept), flow("10.96.0.1:80", "", nfnl.SYNSent))}
+	kept := []nfnl.Flow{flow("10.96.0.1:80", "10.244.2.3:8080", nfnl.StateSYNSent),
+		flow("10.96.0.1:80", "", "established"),
+		flow("192.0.2.1:80", "", nfnl.StateSYNSent), flow("192.0.2.1:30001", "", nfnl.StateSYNSent)}
+	ct := &flows{flows: append(slices.Clone(kept), flow("10.96.0.1:80", "", nfnl.StateSYNSent))}
 	synctest.Test(t, func(t *testing.T) {
 		s := snapshot(web("a", 1, "10.244.2.3"))
 		a := startWith(t, ct, s)
@@ -247,17 +248,17 @@ func TestFlowsThatAReplacementLedAstrayAreForgotten(t *testing.T) {
 		name, from, to, translated, seenFrom, state string
 		kept                                        bool
 	}{
-		{"not translated", client, clusterIP, clusterIP, client, nfnl.SYNSent, false},
-		{"not translated, on its way out", client, clusterIP, clusterIP, node, nfnl.SYNSent, false},
-		{"not masqueraded", client, nodePort, endpoint, client, nfnl.SYNSent, false},
-		{"not masqueraded to itself", pod, clusterIP, endpoint, pod, nfnl.SYNSent, false},
-		{"answered all the same", client, nodePort, endpoint, client, nfnl.Established, true},
-		{"masqueraded", client, nodePort, endpoint, node, nfnl.SYNSent, true},
-		{"masqueraded to itself", pod, clusterIP, endpoint, node, nfnl.SYNSent, true},
-		{"needs no masquerading", "10.244.1.9:40000", clusterIP, endpoint, "10.244.1.9:40000", nfnl.SYNSent, true},
-		{"to a host port", client, "172.30.0.11:8080", endpoint, client, nfnl.SYNSent, true},
-		{"translated by another program", client, "192.0.2.1:30001", "172.17.0.2:80", client, nfnl.SYNSent, true},
-		{"to another machine", client, "192.0.2.1:30001", "192.0.2.1:30001", client, nfnl.SYNSent, true},
+		{"not translated", client, clusterIP, clusterIP, client, nfnl.StateSYNSent, false},
+		{"not translated, on its way out", client, clusterIP, clusterIP, node, nfnl.StateSYNSent, false},
+		{"not masqueraded", client, nodePort, endpoint, client, nfnl.StateSYNSent, false},
+		{"not masqueraded to itself", pod, clusterIP, endpoint, pod, nfnl.StateSYNSent, false},
+		{"answered all the same", client, nodePort, endpoint, client, nfnl.StateEstablished, true},
+		{"masqueraded", client, nodePort, endpoint, node, nfnl.StateSYNSent, true},
+		{"masqueraded to itself", pod, clusterIP, endpoint, node, nfnl.StateSYNSent, true},
+		{"needs no masquerading", "10.244.1.9:40000", clusterIP, endpoint, "10.244.1.9:40000", nfnl.StateSYNSent, true},
+		{"to a host port", client, "172.30.0.11:8080", endpoint, client, nfnl.StateSYNSent, true},
+		{"translated by another program", client, "192.0.2.1:30001", "172.17.0.2:80", client, nfnl.StateSYNSent, true},
+		{"to another machine", client, "192.0.2.1:30001", "192.0.2.1:30001", client, nfnl.StateSYNSent, true},
 	} {
 		for _, agent := range []*model.KubeProxySettings{nil, {}} {
 			k, self, s, at := nfnltest.New(), node1(), snapshot(web("a", 1, "10.244.2.3")), netip.MustParseAddrPort
@@ -515,8 +516,8 @@ func TestAnEndpointThatIsGoneCanStillAnswer(t *testing.T) {
 			Src: netip.AddrPortFrom(netip.MustParseAddr("10.244.1.9"), port),
 			Dst: netip.MustParseAddrPort("10.96.0.1:80"), ReplySrc: netip.MustParseAddrPort("10.244.2.3:8080"), State: state}
 	}
-	asked := flow(1, nfnl.Unreplied)
-	ct := &flows{flows: []nfnl.Flow{asked, flow(2, nfnl.Replied)}}
+	asked := flow(1, nfnl.StateUnreplied)
+	ct := &flows{flows: []nfnl.Flow{asked, flow(2, nfnl.StateReplied)}}
 	both := snapshot(of(model.UDP, web("a", 1, "10.244.2.3", "10.244.1.4")))
 	synctest.Test(t, func(t *testing.T) {
 		a := start(t, ct)

@@ -57,7 +57,7 @@ func TestAnEndpointOfAnotherNodeTakesTwoElements(t *testing.T) {
 	}
 	const shared = 4 // three classes, and the counter of pools that have none
 	if want := services*(2*endpointsOfEach+elementsOfService) + shared; total != want {
-		t.Errorf("%d elements, want %d; %d are in the set hairpin", total, want, elements(t, k, rules.SetHairpin))
+		t.Errorf("%d elements, want %d; %d are in the set hairpin", total, want, elements(t, k, rules.HairpinSet))
 	}
 }
 
@@ -66,16 +66,16 @@ func TestATakeoverDeletesOnlySurplusHairpinElements(t *testing.T) {
 	const services = 3
 	k := nfnltest.New()
 	apply(t, open(t, k), large(services, "node1"))
-	if n := elements(t, k, rules.SetHairpin); n != services*endpointsOfEach {
+	if n := elements(t, k, rules.HairpinSet); n != services*endpointsOfEach {
 		t.Fatalf("%d hairpin elements before the takeover", n)
 	}
 	k.OnCommit = func() {
-		if n := elements(t, k, rules.SetEndpoint); n != services*endpointsOfEach {
+		if n := elements(t, k, rules.EndpointAddrMap); n != services*endpointsOfEach {
 			t.Errorf("%d endpoints during the takeover", n)
 		}
 	}
 	apply(t, open(t, k), large(services, "node2"))
-	if n := elements(t, k, rules.SetHairpin); n != 0 {
+	if n := elements(t, k, rules.HairpinSet); n != 0 {
 		t.Errorf("%d hairpin elements are left", n)
 	}
 }
@@ -105,7 +105,7 @@ func TestATakeoverForgetsAnInterruptedDump(t *testing.T) {
 		t.Fatal(err)
 	}
 	apply(t, a, next) // the kernel would refuse to delete an element that it does not have
-	if n := elements(t, k.Kernel, rules.SetSlot); n != 2*endpointsOfEach {
+	if n := elements(t, k.Kernel, rules.PoolSlotMap); n != 2*endpointsOfEach {
 		t.Errorf("%d slots after the takeover", n)
 	}
 }

@@ -53,9 +53,9 @@ type PoolCounts struct {
 
 // EndpointCounts holds the number of connections forwarded to one endpoint.
 type EndpointCounts struct {
-	Addr      netip.AddrPort
-	Forwarded uint64
-	Counted   bool // false if the table had too many endpoints to give this one a counter
+	Addr       netip.AddrPort
+	Forwarded  uint64
+	HasCounter bool // false if the table had too many endpoints to give this one a counter
 }
 
 // ReadConnectionCounts returns the counters of all Services, sorted. If only names a Service, it returns just that one,
@@ -90,11 +90,11 @@ func (t *table) readAllCounts() ([]PoolCounts, error) {
 	var countsByPool map[uint32]ConnectionCounts
 	restart := func() { countsByPool = map[uint32]ConnectionCounts{} }
 	enc := rules.Encoder{Family: t.Family}
-	err := t.kernel.Elements(t.ID, t.Name, rules.SetCount, restart, func(raw nfnl.Element) {
-		if e, ok := enc.Decode(rules.SetCount, raw); ok && raw.Packets > 0 {
-			counts := countsByPool[e.Pool]
+	err := t.kernel.Elements(t.ID, t.Name, rules.PoolCounterSet, restart, func(raw nfnl.Element) {
+		if e, ok := enc.Decode(rules.PoolCounterSet, raw); ok && raw.Packets > 0 {
+			counts := countsByPool[e.PoolID]
 			counts.add(e.Verdict, raw.Packets)
-			countsByPool[e.Pool] = counts
+			countsByPool[e.PoolID] = counts
 		}
 	})
 
@@ -134,18 +134,18 @@ func (t *table) readEndpointCounts(poolID uint32) ([]EndpointCounts, error) {
 		}
 		seen[id] = true
 
-		raw, _, err := t.getRawElement(rules.Element{Set: rules.SetEndpoint, Endpoint: id})
+		raw, _, err := t.getRawElement(rules.Element{Set: rules.EndpointAddrMap, EndpointID: id})
 		if err != nil {
 			return nil, err
 		}
-		endpoints = append(endpoints, EndpointCounts{Addr: addr, Forwarded: raw.Packets, Counted: raw.HasCounter})
+		endpoints = append(endpoints, EndpointCounts{Addr: addr, Forwarded: raw.Packets, HasCounter: raw.HasCounter})
 	}
 	return endpoints, nil
 }
 
 func (r tableReader) readPoolCounts(poolID uint32) (counts ConnectionCounts, err error) {
 	for verdict := range rules.NumVerdicts {
-		raw, _, err := r.getRawElement(rules.Element{Set: rules.SetCount, Pool: poolID, Verdict: verdict})
+		raw, _, err := r.getRawElement(rules.Element{Set: rules.PoolCounterSet, PoolID: poolID, Verdict: verdict})
 		if err != nil {
 			return counts, err
 		}

@@ -95,7 +95,7 @@ func TestEndpointsBeyondALimitAreNotCounted(t *testing.T) {
 		}
 		for _, p := range pools {
 			for _, e := range p.Endpoints {
-				if e.Counted {
+				if e.HasCounter {
 					counted++
 				} else {
 					not++

@@ -13,14 +13,14 @@ import (
 
 // LookupResult describes how the kernel handles a new connection to a frontend.
 type LookupResult struct {
-	Service      model.ServiceName
-	Verdict      model.Verdict
-	Affinity     time.Duration
-	Endpoints    []netip.AddrPort // one entry for each slot, all equally likely; an endpoint may appear repeatedly
-	Unserved     uint8            // how many of every 256 connections fail for lack of a backend
-	Masquerade   bool
-	SourceRanges []netip.Prefix // client CIDRs that may connect; if empty, all clients may
-	Pool         uint32
+	Service           model.ServiceName
+	Verdict           model.Verdict
+	Affinity          time.Duration
+	Endpoints         []netip.AddrPort // one entry for each slot, all equally likely; an endpoint may appear repeatedly
+	NoBackendFraction uint8            // how many of every 256 connections fail for lack of a backend
+	Masquerade        bool
+	SourceRanges      []netip.Prefix // client CIDRs that may connect; if empty, all clients may
+	PoolID            uint32
 	// ConnectionCounts are the pool's counters. Only LookupInKernel fills them in.
 	ConnectionCounts
 }
@@ -70,15 +70,15 @@ func (t *table) lookupCommitted(k nftables.Key) (LookupResult, bool) {
 
 	result := resultFromClass(frontend.Class)
 	result.Service = owner
-	result.Pool = frontend.Pool
+	result.PoolID = frontend.PoolID
 	result.Masquerade = t.state.Masquerades(k)
 	if frontend.Class.HasSourceRanges {
-		result.SourceRanges = t.state.SourceRanges(frontend.Pool)
+		result.SourceRanges = t.state.SourceRanges(frontend.PoolID)
 	}
 
 	// After a pool has shrunk, its surplus slots may still exist. Return only as many as the frontend picks from.
-	for _, addr := range t.state.Endpoints(frontend.Pool) {
-		if len(result.Endpoints) < int(frontend.Class.Slots) {
+	for _, addr := range t.state.Endpoints(frontend.PoolID) {
+		if len(result.Endpoints) < int(frontend.Class.SlotCount) {
 			result.Endpoints = append(result.Endpoints, addr)
 		}
 	}
@@ -87,7 +87,7 @@ func (t *table) lookupCommitted(k nftables.Key) (LookupResult, bool) {
 
 func resultFromClass(class rules.Class) LookupResult {
 	planned := class.ToPlan()
-	return LookupResult{Verdict: planned.Verdict, Affinity: planned.Affinity, Unserved: planned.Unserved}
+	return LookupResult{Verdict: planned.Verdict, Affinity: planned.Affinity, NoBackendFraction: planned.NoBackendFraction}
 }
 
 // AffinityEntry is the endpoint to which session affinity sends a client.
@@ -121,26 +121,26 @@ func (r tableReader) lookupInKernel(
 		return e, ok
 	}
 
-	frontend, ok := get(rules.Element{Set: rules.SetService, Key: k})
+	frontend, ok := get(rules.Element{Set: rules.FrontendMap, Key: k})
 	if !ok {
 		return result, affinity, false, err
 	}
 
 	result = resultFromClass(frontend.Class)
-	result.Pool = frontend.Pool
-	_, result.Masquerade = get(rules.Element{Set: rules.SetMasquerade, Key: k})
+	result.PoolID = frontend.PoolID
+	_, result.Masquerade = get(rules.Element{Set: rules.MasqueradeSet, Key: k})
 	// Follow each slot to its endpoint ID, and that ID to the endpoint's address.
-	for i := range frontend.Class.Slots {
-		slot, _ := get(rules.Element{Set: rules.SetSlot, Pool: frontend.Pool, Slot: i})
-		endpoint, _ := get(rules.Element{Set: rules.SetEndpoint, Endpoint: slot.Endpoint})
-		result.Endpoints = append(result.Endpoints, endpoint.Target)
+	for i := range frontend.Class.SlotCount {
+		slot, _ := get(rules.Element{Set: rules.PoolSlotMap, PoolID: frontend.PoolID, Slot: i})
+		endpoint, _ := get(rules.Element{Set: rules.EndpointAddrMap, EndpointID: slot.EndpointID})
+		result.Endpoints = append(result.Endpoints, endpoint.EndpointAddr)
 	}
 
 	if err == nil {
-		result.ConnectionCounts, err = r.readPoolCounts(frontend.Pool)
+		result.ConnectionCounts, err = r.readPoolCounts(frontend.PoolID)
 	}
 	if err == nil && result.Affinity > 0 && client.IsValid() {
-		affinity, err = r.readAffinityEntry(frontend.Pool, client)
+		affinity, err = r.readAffinityEntry(frontend.PoolID, client)
 	}
 	return result, affinity, err == nil, err
 }
@@ -148,11 +148,11 @@ func (r tableReader) lookupInKernel(
 // readAffinityEntry reads which endpoint of a pool the kernel remembers for a client. The entry's Endpoint is invalid
 // if that endpoint no longer exists.
 func (r tableReader) readAffinityEntry(pool uint32, client netip.Addr) (AffinityEntry, error) {
-	raw, ok, err := r.kernel.Element(r.ID, r.Name, rules.SetAffinity, r.AffinityKey(pool, client))
+	raw, ok, err := r.kernel.Element(r.ID, r.Name, rules.SessionAffinityMap, r.AffinityKey(pool, client))
 	if err != nil || !ok {
 		return AffinityEntry{}, err
 	}
 
-	endpoint, _, err := r.getElement(rules.Element{Set: rules.SetEndpoint, Endpoint: r.AffinityEndpoint(raw)})
-	return AffinityEntry{Endpoint: endpoint.Target, TTL: time.Duration(raw.ExpiresMS) * time.Millisecond}, err
+	endpoint, _, err := r.getElement(rules.Element{Set: rules.EndpointAddrMap, EndpointID: r.AffinityEndpoint(raw)})
+	return AffinityEntry{Endpoint: endpoint.EndpointAddr, TTL: time.Duration(raw.ExpiresMS) * time.Millisecond}, err
 }

@@ -201,7 +201,8 @@ func (t *table) collectMetrics(out chan<- prometheus.Metric) {
 	for policy, n := range t.countPoolsWithoutLocalEndpoints() {
 		out <- prometheus.MustNewConstMetric(noLocalEndpointsDesc, prometheus.GaugeValue, float64(n), family, policy)
 	}
-	for _, set := range []rules.SetName{rules.SetService, rules.SetEndpoint, rules.SetClass, rules.SetMasquerade} {
+	for _, set := range []rules.SetName{rules.FrontendMap, rules.EndpointAddrMap,
+		rules.ClassChainMap, rules.MasqueradeSet} {
 		out <- prometheus.MustNewConstMetric(elementsDesc, prometheus.GaugeValue, float64(t.state.Len(set)), family, set)
 	}
 
@@ -225,13 +226,13 @@ func (t *table) countPoolsWithoutLocalEndpoints() map[string]int {
 	external := map[uint32]bool{}
 	for key, frontend := range t.state.Frontends() {
 		// Traffic policy Local is not the only cause of drops: a UDP port whose weighted backends are all invalid drops too.
-		if frontend.Class.Base() != rules.DropClass || !t.hasLocalPolicy(key) {
+		if frontend.Class.WithoutSourceRanges() != rules.DropClass || !t.hasLocalPolicy(key) {
 			continue
 		}
 		if t.state.IsClusterIP(key.Addr) {
-			internal[frontend.Pool] = true
+			internal[frontend.PoolID] = true
 		} else {
-			external[frontend.Pool] = true
+			external[frontend.PoolID] = true
 		}
 	}
 	return map[string]int{"internal": len(internal), "external": len(external)}
@@ -240,7 +241,7 @@ func (t *table) countPoolsWithoutLocalEndpoints() map[string]int {
 func (t *table) hasLocalPolicy(k nftables.Key) bool {
 	frontend, owner, _ := t.state.Frontend(k)
 	for key, id := range t.state.Pools(owner) {
-		if id == frontend.Pool {
+		if id == frontend.PoolID {
 			return key.Policy == model.Local
 		}
 	}

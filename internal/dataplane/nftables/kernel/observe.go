@@ -74,7 +74,7 @@ func (t *table) reloadFromKernel() error {
 	if t.isOutdated {
 		// The frontends of the old version will be replaced, so their flows may become stale too.
 		markRemoved := func(e rules.Element) { t.onFrontendRemoved(e.Key) }
-		return t.forEachElement(rules.SetService, func() {}, markRemoved, func(nfnl.Element) {})
+		return t.forEachElement(rules.FrontendMap, func() {}, markRemoved, func(nfnl.Element) {})
 	}
 
 	if exists {
@@ -93,7 +93,7 @@ func (t *table) reloadFromKernel() error {
 func (t *table) detectUnfinishedInitialSync() error {
 	t.awaitsInitialSync = true
 	restart := func() { t.awaitsInitialSync = true }
-	err := t.kernel.Elements(t.ID, t.Name, rules.SetServiceCIDRs, restart, func(nfnl.Element) {
+	err := t.kernel.Elements(t.ID, t.Name, rules.ServiceCIDRSet, restart, func(nfnl.Element) {
 		t.awaitsInitialSync = false
 	})
 	return ignoreENOENT(err)
@@ -139,7 +139,7 @@ func (t *table) loadElements() error {
 // them. Packets change the affinity map all the time, so the dump may be interrupted. That does no harm: an entry that
 // stays in the map appears in at least one of the attempts.
 func (t *table) reserveAffinityIDs() error {
-	err := t.kernel.Elements(t.ID, t.Name, rules.SetAffinity, func() {}, func(raw nfnl.Element) {
+	err := t.kernel.Elements(t.ID, t.Name, rules.SessionAffinityMap, func() {}, func(raw nfnl.Element) {
 		t.state.ReserveEndpointID(t.AffinityEndpoint(raw))
 	})
 	if errors.Is(err, nfnl.ErrDumpInterrupted) {
@@ -157,7 +157,7 @@ func (t *table) repairRules() error {
 	}
 
 	for _, class := range classes {
-		t.state.Delete(rules.Element{Set: rules.SetClass, Class: class})
+		t.state.Delete(rules.Element{Set: rules.ClassChainMap, Class: class})
 	}
 	if len(staticChains) == 0 && t.state.HasStaticElements() {
 		return nil
@@ -193,7 +193,7 @@ func (t *table) findWrongRules() (staticChains []string, classes []rules.Class, 
 		}
 	}
 
-	t.state.ForEachElement(rules.SetClass, func(e rules.Element) {
+	t.state.ForEachElement(rules.ClassChainMap, func(e rules.Element) {
 		if e.Class == rules.RejectClass || e.Class == rules.DropClass {
 			return // these two use static chains, which were checked above
 		}

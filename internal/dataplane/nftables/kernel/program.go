@@ -237,9 +237,9 @@ func (a *Applier) planService(next *model.Snapshot, name model.ServiceName, mode
 	}
 
 	return assign.Plan{
-		Name:        name,
-		ServicePlan: planFor(name),
-		Reap:        mode == deleteRemoved,
+		Name:                   name,
+		ServicePlan:            planFor(name),
+		DeleteRemovedFrontends: mode == deleteRemoved,
 		WantsFrontend: func(other model.ServiceName, k nftables.Key) bool {
 			_, _, wants := planFor(other).Frontend(k)
 			return wants
@@ -249,7 +249,7 @@ func (a *Applier) planService(next *model.Snapshot, name model.ServiceName, mode
 
 func (a *Applier) deleteOrphanedElements() error {
 	for _, t := range a.tables {
-		t.pendingChanges.Add(assign.Sweep(t.state))
+		t.pendingChanges.Add(assign.SweepOrphans(t.state))
 		if err := t.commitPending(nfnl.NewBatch()); err != nil {
 			a.needsResync = true
 			return fmt.Errorf("delete elements that belong to no Service: %w", err)
@@ -274,7 +274,7 @@ func (a *Applier) deleteStaleFlows(next *model.Snapshot) {
 	a.flowCleaner.Clean(conntrack.ProgrammedState{
 		Snapshot:     next,
 		Excluded:     a.excludedServices,
-		Pending:      a.dirtyServices,
+		Unprogrammed: a.dirtyServices,
 		FailedClosed: a.failedClosedServices,
 		HasFrontend:  hasFrontend,
 	})

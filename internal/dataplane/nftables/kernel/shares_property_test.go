@@ -51,15 +51,15 @@ func TestAnySequenceOfSharesRestartsAndFaultsReachesThePlan(t *testing.T) {
 			f, pool, _ := nftables.PlanService(svc, theNode, false).Frontend(to)
 			held := nftables.ObservedFrontend{Found: found, Verdict: got.Verdict, Affinity: got.Affinity,
 				Endpoints:  got.Endpoints,
-				Masquerade: got.Masquerade, Unserved: got.Unserved}
+				Masquerade: got.Masquerade, Unserved: got.NoBackendFraction}
 			if d := held.Diff(f, pool); err != nil || len(d) > 0 {
 				t.Fatalf("the kernel %v (%v)", d, err)
 			}
 			if d, err := a.Diff(context.Background()); err != nil || len(d) > 0 {
 				t.Fatalf("differences: %v %v", d, err)
 			}
-			have := []int{size(t, k, nfnl.IPv4, rules.SetSlot), size(t, k, nfnl.IPv4, rules.SetEndpoint)}
-			if want := []int{pool.Class.Slots, len(pool.Endpoints)}; !slices.Equal(have, want) {
+			have := []int{size(t, k, nfnl.IPv4, rules.PoolSlotMap), size(t, k, nfnl.IPv4, rules.EndpointAddrMap)}
+			if want := []int{pool.Class.SlotCount, len(pool.Endpoints)}; !slices.Equal(have, want) {
 				t.Fatalf("slots and endpoints: %v, want %v", have, want)
 			}
 		}

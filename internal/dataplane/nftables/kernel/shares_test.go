@@ -21,7 +21,7 @@ func TestTheUnservedPartIsExact(t *testing.T) {
 	k := nfnltest.New()
 	apply(t, open(t, k), snapshot(s))
 	to, actions := key(model.Outside, "10.96.0.1:80", model.TCP), map[string]int{}
-	for i := range uint32(nftables.UnservedDenominator) {
+	for i := range uint32(nftables.NoBackendDenominator) {
 		actions[k.Run(nfnl.IPv4, kernel.DefaultTable, "prerouting", nfnltest.Packet{Src: client(to),
 			Dst: netip.AddrPortFrom(to.Addr, to.Port), Protocol: uint8(to.Protocol),
 			Random: func(of uint32) uint32 { return i % of }}).Action]++

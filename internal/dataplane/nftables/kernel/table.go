@@ -78,7 +78,7 @@ func (t *table) commitPending(b *nfnl.Batch) error {
 func (t *table) markCommitted(changes *assign.Batch, step assign.Step, ops assign.Operations) {
 	changes.MarkCommitted(step, ops)
 	for e := range ops.Del {
-		if e.Set == rules.SetService {
+		if e.Set == rules.FrontendMap {
 			t.onFrontendRemoved(e.Key)
 		}
 	}
@@ -119,7 +119,7 @@ func (t *table) replaceTable(changes *assign.Batch) error {
 func (t *table) encodeOperations(b *nfnl.Batch, ops assign.Operations) {
 	enc := rules.Encoder{Family: t.Family}
 	for _, set := range rules.ServiceSets {
-		if set != rules.SetClass {
+		if set != rules.ClassChainMap {
 			b.DeleteElementsSeq(t.ID, t.Name, set, encodeSet(ops.Del, set, enc.EncodeKey))
 		}
 	}
@@ -131,17 +131,17 @@ func (t *table) encodeOperations(b *nfnl.Batch, ops assign.Operations) {
 	}
 
 	// Counters are expensive, so new endpoints get one only while the table has fewer than maxCountedEndpoints.
-	endpoints := t.state.Len(rules.SetEndpoint)
+	endpoints := t.state.Len(rules.EndpointAddrMap)
 	encodeWithCounter := func(e rules.Element) nfnl.Element {
 		raw := enc.Encode(e)
-		if e.Set == rules.SetEndpoint {
+		if e.Set == rules.EndpointAddrMap {
 			raw.HasCounter = endpoints < maxCountedEndpoints
 			endpoints++
 		}
 		return raw
 	}
 	for _, set := range rules.ServiceSets {
-		if set != rules.SetClass {
+		if set != rules.ClassChainMap {
 			b.AddElementsSeq(t.ID, t.Name, set, encodeSet(ops.Add, set, encodeWithCounter))
 		}
 	}
@@ -163,7 +163,7 @@ func encodeSet(
 func extractClasses(elements iter.Seq[*rules.Element]) []rules.Class {
 	var classes []rules.Class
 	for e := range elements {
-		if e.Set == rules.SetClass {
+		if e.Set == rules.ClassChainMap {
 			classes = append(classes, e.Class)
 		}
 	}

@@ -31,7 +31,7 @@ func UnblockAddrs(ns netns.NS, addrs ...netip.Addr) (unblocked []netip.Addr, err
 		}
 		if blocked && !slices.Contains(unblocked, addr) {
 			unblocked = append(unblocked, addr)
-			b.FlushSet(nfnl.FamilyOf(addr), DefaultTable, rules.SetServiceCIDRs)
+			b.FlushSet(nfnl.FamilyOf(addr), DefaultTable, rules.ServiceCIDRSet)
 		}
 	}
 	return unblocked, conn.Commit(b)
@@ -50,7 +50,7 @@ func isBlockedByServiceCIDR(conn *nfnl.Conn, addr netip.Addr) (bool, error) {
 		nearest = netip.Addr{}
 		inRange = false
 	}
-	err := conn.Elements(family, DefaultTable, rules.SetServiceCIDRs, restart, func(e nfnl.Element) {
+	err := conn.Elements(family, DefaultTable, rules.ServiceCIDRSet, restart, func(e nfnl.Element) {
 		boundary, _ := netip.AddrFromSlice(e.Key)
 		if !addr.Less(boundary) && nearest.Less(boundary) {
 			nearest = boundary
@@ -61,7 +61,7 @@ func isBlockedByServiceCIDR(conn *nfnl.Conn, addr netip.Addr) (bool, error) {
 		return false, ignoreENOENT(err)
 	}
 
-	for _, set := range []rules.SetName{rules.SetVIP, rules.SetPassthrough} {
+	for _, set := range []rules.SetName{rules.ClusterIPSet, rules.PassthroughIPSet} {
 		_, isClusterIP, err := conn.Element(family, DefaultTable, set, addr.AsSlice())
 		if err != nil || isClusterIP {
 			return false, err

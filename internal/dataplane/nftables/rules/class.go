@@ -16,10 +16,10 @@ import (
 // Class selects the chain that handles a frontend's connections. It is the kernel's form of nftables.Class: two 32-bit
 // words, which SetService stores for each frontend and SetClass maps to the chain.
 type Class struct {
-	Slots           uint32 // number of endpoint slots to pick from; 0 if connections are not forwarded
-	AffinitySeconds uint32 // session affinity timeout; 0 disables affinity
-	HasSourceRanges bool   // only clients in the pool's source ranges may connect
-	Unserved        uint8  // how many of every 256 connections fail because their backend is missing
+	SlotCount         uint32 // number of endpoint slots to pick from; 0 if connections are not forwarded
+	AffinitySeconds   uint32 // session affinity timeout; 0 disables affinity
+	HasSourceRanges   bool   // only clients in the pool's source ranges may connect
+	NoBackendFraction uint8  // how many of every 256 connections fail because their backend is missing
 }
 
 // RejectClass and DropClass refuse or drop all connections. AffinitySeconds is not a timeout here: it only makes the
@@ -38,12 +38,12 @@ const (
 
 // appendEncoded appends the two words that encode the class.
 func (c Class) appendEncoded(b []byte) []byte {
-	packed := c.AffinitySeconds | uint32(c.Unserved)<<unservedShift
+	packed := c.AffinitySeconds | uint32(c.NoBackendFraction)<<unservedShift
 	if c.HasSourceRanges {
 		packed |= sourceRangesBit
 	}
 
-	b = appendUint32(b, c.Slots)
+	b = appendUint32(b, c.SlotCount)
 	return appendUint32(b, packed)
 }
 
@@ -52,16 +52,17 @@ func (r *fieldReader) readClass() Class {
 	slots := r.readUint32()
 	packed := r.readUint32()
 	return Class{
-		Slots:           slots,
-		AffinitySeconds: packed % (1 << unservedShift),
-		HasSourceRanges: packed&sourceRangesBit != 0,
-		Unserved:        uint8(packed >> unservedShift),
+		SlotCount:         slots,
+		AffinitySeconds:   packed % (1 << unservedShift),
+		HasSourceRanges:   packed&sourceRangesBit != 0,
+		NoBackendFraction: uint8(packed >> unservedShift),
 	}
 }
 
-// Base returns the class with HasSourceRanges cleared. Its chain handles the clients that pass the source range check.
-func (c Class) Base() Class {
-	return Class{Slots: c.Slots, AffinitySeconds: c.AffinitySeconds, Unserved: c.Unserved}
+// WithoutSourceRanges returns the class with HasSourceRanges cleared. Its chain handles the clients that pass the
+// source range check.
+func (c Class) WithoutSourceRanges() Class {
+	return Class{SlotCount: c.SlotCount, AffinitySeconds: c.AffinitySeconds, NoBackendFraction: c.NoBackendFraction}
 }
 
 // maxAffinityTimeout is the largest sessionAffinityConfig.clientIP.timeoutSeconds that the API accepts.
@@ -78,15 +79,15 @@ func ClassFromPlan(c nftables.Class) Class {
 
 	affinity := min(c.Affinity, maxAffinityTimeout)
 	return Class{
-		Slots:           uint32(c.Slots),
-		AffinitySeconds: uint32(math.Ceil(affinity.Seconds())),
-		Unserved:        c.Unserved,
+		SlotCount:         uint32(c.SlotCount),
+		AffinitySeconds:   uint32(math.Ceil(affinity.Seconds())),
+		NoBackendFraction: c.NoBackendFraction,
 	}
 }
 
 // ToPlan is the inverse of ClassFromPlan.
 func (c Class) ToPlan() nftables.Class {
-	switch c.Base() {
+	switch c.WithoutSourceRanges() {
 	case RejectClass:
 		return nftables.Class{Verdict: model.Reject}
 	case DropClass:
@@ -94,9 +95,9 @@ func (c Class) ToPlan() nftables.Class {
 	}
 
 	return nftables.Class{
-		Slots:    int(c.Slots),
-		Affinity: time.Duration(c.AffinitySeconds) * time.Second,
-		Unserved: c.Unserved,
+		SlotCount:         int(c.SlotCount),
+		Affinity:          time.Duration(c.AffinitySeconds) * time.Second,
+		NoBackendFraction: c.NoBackendFraction,
 	}
 }
 
@@ -117,18 +118,18 @@ const randomEndpointRuleComment = "random endpoint"
 func (c Class) ChainName() string {
 	switch {
 	case c.HasSourceRanges:
-		return c.Base().ChainName() + "-in-range"
+		return c.WithoutSourceRanges().ChainName() + "-in-range"
 	case c == RejectClass:
 		return chainCountRefused
 	case c == DropClass:
 		return chainCountDropped
-	case c.Unserved > 0:
-		served := Class{Slots: c.Slots, AffinitySeconds: c.AffinitySeconds}
-		return fmt.Sprintf("%s-unserved-%d", served.ChainName(), c.Unserved)
+	case c.NoBackendFraction > 0:
+		served := Class{SlotCount: c.SlotCount, AffinitySeconds: c.AffinitySeconds}
+		return fmt.Sprintf("%s-unserved-%d", served.ChainName(), c.NoBackendFraction)
 	case c.AffinitySeconds > 0:
-		return fmt.Sprintf(affinityChainPrefix+"%d-over-%d", c.AffinitySeconds, c.Slots)
+		return fmt.Sprintf(affinityChainPrefix+"%d-over-%d", c.AffinitySeconds, c.SlotCount)
 	}
-	return fmt.Sprintf("random-over-%d", c.Slots)
+	return fmt.Sprintf("random-over-%d", c.SlotCount)
 }
 
 // AddClass adds the class's chain and its element of SetClass to the batch. The chain may already exist. A class with
@@ -142,7 +143,7 @@ func (t Table) AddClass(b *nfnl.Batch, c Class) {
 		}
 	}
 
-	b.AddElements(t.ID, t.Name, SetClass, nfnl.Element{
+	b.AddElements(t.ID, t.Name, ClassChainMap, nfnl.Element{
 		Key:     c.appendEncoded(nil),
 		Verdict: &nfnl.Verdict{Code: nfnl.Goto, Chain: c.ChainName()},
 	})
@@ -152,7 +153,7 @@ func (t Table) AddClass(b *nfnl.Batch, c Class) {
 // may jump to another.
 func (t Table) DeleteClasses(b *nfnl.Batch, classes ...Class) {
 	for _, c := range classes {
-		b.DeleteElements(t.ID, t.Name, SetClass, nfnl.Element{Key: c.appendEncoded(nil)})
+		b.DeleteElements(t.ID, t.Name, ClassChainMap, nfnl.Element{Key: c.appendEncoded(nil)})
 		b.FlushChain(t.ID, t.Name, c.ChainName())
 	}
 	for _, c := range classes {
@@ -173,17 +174,17 @@ func (t Table) ClassRules(c Class) []nfnl.Rule {
 	// A class with source ranges only checks the client, and then goes to the chain of its base class.
 	if c.HasSourceRanges {
 		loadClient, clientKey, _ := t.loadClientAddr()
-		matchClient := exprs(loadClient, nfnl.Lookup(SetSourceRanges, clientKey))
+		matchClient := exprs(loadClient, nfnl.Lookup(SourceRangeSet, clientKey))
 		lookupPool := t.lookupPool(t.loadFrontendKey()) // source ranges do not apply to NodePorts
 
-		add("client in range", lookupPool, matchClient, countedVerdict(nfnl.Goto, c.Base().ChainName()))
+		add("client in range", lookupPool, matchClient, countedVerdict(nfnl.Goto, c.WithoutSourceRanges().ChainName()))
 		add("client not in range", lookupPool, t.countForPool(model.Drop), countedVerdict(nfnl.Drop, ""))
 		add("look-up failed", countedVerdict(nfnl.Drop, ""))
 		return rules
 	}
 
 	// If some weighted backends have no endpoints, fail their share of connections: refuse TCP, and drop other protocols.
-	if c.Unserved > 0 {
+	if c.NoBackendFraction > 0 {
 		add("unserved TCP", t.matchUnserved(c, nfnl.Equal), goTo(chainCountRefused))
 		add("unserved others", t.matchUnserved(c, nfnl.NotEqual), goTo(chainCountDropped))
 	}
@@ -208,8 +209,8 @@ func (t Table) ClassRules(c Class) []nfnl.Rule {
 func (t Table) matchUnserved(c Class, compareTCP nfnl.CmpOp) []nfnl.Expr {
 	return slices.Concat(
 		matchProtocol(compareTCP, byte(model.TCP)),
-		t.loadRandom(nftables.UnservedDenominator, nfnl.R(0)),
-		exprs(nfnl.Cmp(nfnl.Less, nfnl.R(0), nfnl.NativeU32(uint32(c.Unserved)))),
+		t.loadRandom(nftables.NoBackendDenominator, nfnl.R(0)),
+		exprs(nfnl.Cmp(nfnl.Less, nfnl.R(0), nfnl.NativeU32(uint32(c.NoBackendFraction)))),
 	)
 }
 
@@ -232,10 +233,10 @@ func (t Table) forwardToRandomEndpoint(c Class) []nfnl.Expr {
 	// Map the pool ID and a random slot number to an endpoint ID, and that ID to the endpoint's address. The registers
 	// hold the slot number in pool+1, padding in pool+2 and the endpoint ID in pool+3.
 	lookupEndpoint := exprs(
-		nfnl.LookupMap(SetSlot, pool, pool+2),
-		nfnl.LookupMap(SetEndpoint, pool+3, nfnl.R(0)),
+		nfnl.LookupMap(PoolSlotMap, pool, pool+2),
+		nfnl.LookupMap(EndpointAddrMap, pool+3, nfnl.R(0)),
 	)
-	return slices.Concat(t.loadRandom(c.Slots, pool+1), lookupEndpoint, t.countAndForward())
+	return slices.Concat(t.loadRandom(c.SlotCount, pool+1), lookupEndpoint, t.countAndForward())
 }
 
 // countAndForward counts the connection and DNATs it to the address and port in the first registers.
@@ -260,18 +261,18 @@ func (f *Family) forwardKnownClient(c Class) []nfnl.Expr {
 	loadClient, key, result := f.loadClientAddr()
 	lookupEndpoint := exprs(
 		loadClient,
-		nfnl.LookupMap(SetAffinity, key, result),
-		nfnl.LookupMap(SetEndpoint, result+1, nfnl.R(0)),
-		nfnl.Dynset(SetAffinity, nfnl.DynsetUpdate, key, result, c.affinityTimeoutMS()),
+		nfnl.LookupMap(SessionAffinityMap, key, result),
+		nfnl.LookupMap(EndpointAddrMap, result+1, nfnl.R(0)),
+		nfnl.Dynset(SessionAffinityMap, nfnl.DynsetUpdate, key, result, c.affinityTimeoutMS()),
 	)
 	return append(lookupEndpoint, f.countAndForward()...)
 }
 
-// forwardNewClient forwards a client to a random endpoint and records that choice in SetAffinity. It first deletes the
-// client's old entry, whose endpoint no longer exists.
+// forwardNewClient forwards a client to a random endpoint and records that choice in SessionAffinityMap. It first
+// deletes the client's old entry, whose endpoint no longer exists.
 func (t Table) forwardNewClient(c Class) []nfnl.Expr {
 	loadClient, key, result := t.loadClientAddr()
-	deleteOldEntry := exprs(loadClient, nfnl.Dynset(SetAffinity, nfnl.DynsetDelete, key, key, 0))
+	deleteOldEntry := exprs(loadClient, nfnl.Dynset(SessionAffinityMap, nfnl.DynsetDelete, key, key, 0))
 
 	// The slot lookup needs the pool ID and a random number in adjacent registers. The Bitwise expression below changes no
 	// bit, and only copies the pool ID there.
@@ -281,10 +282,10 @@ func (t Table) forwardNewClient(c Class) []nfnl.Expr {
 	}
 	chooseEndpoint := exprs(
 		nfnl.Bitwise(key, slotKey, nfnl.NativeU32(math.MaxUint32), nfnl.NativeU32(0)),
-		nfnl.LookupMap(SetSlot, slotKey, result),
-		nfnl.LookupMap(SetEndpoint, result+1, nfnl.R(0)),
-		nfnl.Dynset(SetAffinity, nfnl.DynsetAdd, key, result, c.affinityTimeoutMS()),
+		nfnl.LookupMap(PoolSlotMap, slotKey, result),
+		nfnl.LookupMap(EndpointAddrMap, result+1, nfnl.R(0)),
+		nfnl.Dynset(SessionAffinityMap, nfnl.DynsetAdd, key, result, c.affinityTimeoutMS()),
 	)
 
-	return slices.Concat(deleteOldEntry, t.loadRandom(c.Slots, slotKey+1), chooseEndpoint, t.countAndForward())
+	return slices.Concat(deleteOldEntry, t.loadRandom(c.SlotCount, slotKey+1), chooseEndpoint, t.countAndForward())
 }

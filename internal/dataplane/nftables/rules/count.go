@@ -14,15 +14,16 @@ import (
 // NumVerdicts is the number of model.Verdict values. A pool can have one counter for each.
 const NumVerdicts = model.Drop + 1
 
-// FallbackCounter is the catch-all element of SetCount. The rules count a connection by looking up its pool's counter,
-// and stop if that lookup fails. The catch-all keeps connections working if another process has deleted the counter.
-var FallbackCounter = Element{Set: SetCount}
+// FallbackCounter is the catch-all element of PoolCounterSet. The rules count a connection by looking up its pool's
+// counter, and stop if that lookup fails. The catch-all keeps connections working if another process has deleted the
+// counter.
+var FallbackCounter = Element{Set: PoolCounterSet}
 
-// countForPool increments the pool's counter for a verdict, by looking it up in SetCount. It expects the pool ID in
-// poolRegister, and overwrites the next register.
+// countForPool increments the pool's counter for a verdict, by looking it up in PoolCounterSet. It expects the pool ID
+// in poolRegister, and overwrites the next register.
 func (f *Family) countForPool(verdict model.Verdict) []nfnl.Expr {
 	pool := f.poolRegister()
-	return exprs(nfnl.Immediate(pool+1, nfnl.NativeU32(uint32(verdict))), nfnl.Lookup(SetCount, pool))
+	return exprs(nfnl.Immediate(pool+1, nfnl.NativeU32(uint32(verdict))), nfnl.Lookup(PoolCounterSet, pool))
 }
 
 // countingRules returns rules that add a connection to its pool's counter for verdict. They then go to verdictChain,
@@ -48,8 +49,8 @@ func CountConnections(rules []nfnl.Rule) map[string]uint64 {
 	return counts
 }
 
-// CountAffinityOverflows returns the number of connections whose client did not fit into SetAffinity. In a chain with
-// session affinity, these connections fall through to the rule that picks a random endpoint.
+// CountAffinityOverflows returns the number of connections whose client did not fit into SessionAffinityMap. In a chain
+// with session affinity, these connections fall through to the rule that picks a random endpoint.
 func CountAffinityOverflows(rules []nfnl.Rule) (sum uint64) {
 	for _, rule := range rules {
 		if rule.Comment == randomEndpointRuleComment && strings.HasPrefix(rule.Chain, affinityChainPrefix) {

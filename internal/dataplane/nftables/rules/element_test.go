@@ -15,16 +15,16 @@ func TestElementsSurviveEncoding(t *testing.T) {
 	for f, a := range map[*Family]netip.Addr{IPv4: v4, IPv6: v6} {
 		key := nftables.Key{Scope: model.Inside, Addr: a, Protocol: model.UDP, Port: 53}
 		for _, e := range []Element{
-			{Set: SetService, Key: key, Pool: 7, Class: Class{Slots: 3, AffinitySeconds: 10800, HasSourceRanges: true},
-				Label: "default/dns dns/udp Cluster"},
-			{Set: SetSlot, Pool: 7, Slot: 2, Endpoint: 9},
-			{Set: SetEndpoint, Endpoint: 9, Target: netip.AddrPortFrom(a, 8080)},
-			{Set: SetSourceRanges, Pool: 7, Prefix: netip.PrefixFrom(a, 24).Masked()},
-			{Set: SetMasquerade, Key: key},
-			{Set: SetHairpin, Key: nftables.Key{Addr: a}},
-			{Set: SetVIP, Key: nftables.Key{Addr: a}},
-			{Set: SetPassthrough, Key: nftables.Key{Addr: a}},
-			{Set: SetCount, Pool: 7, Verdict: model.Drop},
+			{Set: FrontendMap, Key: key, PoolID: 7, Class: Class{SlotCount: 3, AffinitySeconds: 10800, HasSourceRanges: true},
+				PoolLabel: "default/dns dns/udp Cluster"},
+			{Set: PoolSlotMap, PoolID: 7, Slot: 2, EndpointID: 9},
+			{Set: EndpointAddrMap, EndpointID: 9, EndpointAddr: netip.AddrPortFrom(a, 8080)},
+			{Set: SourceRangeSet, PoolID: 7, Prefix: netip.PrefixFrom(a, 24).Masked()},
+			{Set: MasqueradeSet, Key: key},
+			{Set: HairpinSet, Key: nftables.Key{Addr: a}},
+			{Set: ClusterIPSet, Key: nftables.Key{Addr: a}},
+			{Set: PassthroughIPSet, Key: nftables.Key{Addr: a}},
+			{Set: PoolCounterSet, PoolID: 7, Verdict: model.Drop},
 			FallbackCounter,
 		} {
 			enc, dec := Encoder{Family: f}, Encoder{Family: f}

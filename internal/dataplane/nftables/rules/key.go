@@ -37,7 +37,7 @@ func matchProtocol(op nfnl.CmpOp, protocol byte) []nfnl.Expr {
 func (f *Family) matchScopeInside(offset uint32) []nfnl.Expr {
 	return exprs(
 		f.loadAddr(offset, regFirst),
-		nfnl.LookupMap(SetScope, nfnl.R(regFirst), nfnl.R(regFirst)),
+		nfnl.LookupMap(SourceScopeMap, nfnl.R(regFirst), nfnl.R(regFirst)),
 		nfnl.Cmp(nfnl.Equal, nfnl.R(regFrontendKey), nfnl.NativeU32(uint32(model.Inside))),
 	)
 }
@@ -45,14 +45,14 @@ func (f *Family) matchScopeInside(offset uint32) []nfnl.Expr {
 // loadScope determines whether a packet comes from inside the cluster, and stores the result in regFrontendKey. A
 // packet is inside if its source address or its incoming interface belongs to a pod or to the node.
 //
-// The "or" is a lookup in SetCombinedScope, because a rule cannot branch and old kernels cannot combine two registers.
+// The "or" is a lookup in CombinedScopeMap, because a rule cannot branch and old kernels cannot combine two registers.
 func (f *Family) loadScope() []nfnl.Expr {
 	return exprs(
 		f.loadAddr(f.saddrOffset, regFirst),
-		nfnl.LookupMap(SetScope, nfnl.R(regFirst), nfnl.R(regFirst)),
+		nfnl.LookupMap(SourceScopeMap, nfnl.R(regFirst), nfnl.R(regFirst)),
 		nfnl.Meta(nfnl.MetaIIFName, nfnl.R(regFrontendKey+1)),
-		nfnl.LookupMap(SetLink, nfnl.R(regFrontendKey+1), nfnl.R(regFrontendKey+1)),
-		nfnl.LookupMap(SetCombinedScope, nfnl.R(regFrontendKey), nfnl.R(regFirst)),
+		nfnl.LookupMap(InterfaceScopeMap, nfnl.R(regFrontendKey+1), nfnl.R(regFrontendKey+1)),
+		nfnl.LookupMap(CombinedScopeMap, nfnl.R(regFrontendKey), nfnl.R(regFirst)),
 	)
 }
 
@@ -79,7 +79,7 @@ func (f *Family) loadFrontendKey() []nfnl.Expr {
 // does so even for rules that ignore the value, because Linux before 6.5 rejects a map lookup without a destination
 // register.
 func (f *Family) lookupFrontend() nfnl.Expr {
-	return nfnl.LookupMap(SetService, nfnl.R(regFrontendKey), nfnl.R(f.regAfterKey()))
+	return nfnl.LookupMap(FrontendMap, nfnl.R(regFrontendKey), nfnl.R(f.regAfterKey()))
 }
 
 // loadScopeOutside loads the scope Outside into regFrontendKey, regardless of the packet's actual scope.
@@ -103,9 +103,9 @@ func (t Table) matchNodePort() []nfnl.Expr {
 		t.lookupFrontend(), // comes before the route lookup, which is more expensive
 		t.loadAddr(t.daddrOffset, daddr),
 		nfnl.Cmp(nfnl.NotEqual, nfnl.R(daddr), loopback),
-		nfnl.Lookup(SetNodePorts, nfnl.R(daddr)),
+		nfnl.Lookup(NodePortAddrSet, nfnl.R(daddr)),
 	)
-	// On a kernel without the fib expression, SetNodePorts lists only local addresses, so the route lookup below is not
+	// On a kernel without the fib expression, NodePortAddrSet lists only local addresses, so the route lookup below is not
 	// needed.
 	if t.NoFib {
 		return match

@@ -13,12 +13,13 @@ type SetName = string
 
 // ServiceSets lists the sets whose elements depend on the Services.
 var ServiceSets = []SetName{
-	SetService, SetClass, SetSlot, SetEndpoint, SetSourceRanges, SetMasquerade,
-	SetHairpin, SetVIP, SetLB, SetPassthrough, SetCount,
+	FrontendMap, ClassChainMap, PoolSlotMap, EndpointAddrMap, SourceRangeSet, MasqueradeSet,
+	HairpinSet, ClusterIPSet, LoadBalancerIPSet, PassthroughIPSet, PoolCounterSet,
 }
 
 // NodeSets lists the sets whose elements depend only on the node.
-var NodeSets = []SetName{SetScope, SetLink, SetCombinedScope, SetServiceCIDRs, SetNode, SetNodePorts}
+var NodeSets = []SetName{SourceScopeMap, InterfaceScopeMap, CombinedScopeMap, ServiceCIDRSet,
+	NodeAddrMap, NodePortAddrSet}
 
 // MaxSlots is the largest number of slots that a pool can have.
 const MaxSlots = 1 << 20
@@ -29,25 +30,25 @@ const MaxSlots = 1 << 20
 // A leading 0 in a value is padding. It works around nft 1.0.6, which crashes when it lists a rule that uses the first
 // word of one lookup's result as the key of another lookup.
 const (
-	SetScope         = "scope"   // source address range -> 0 . scope (inside or outside the cluster)
-	SetLink          = "link"    // incoming interface name -> scope (inside or outside the cluster)
-	SetCombinedScope = "either"  // source scope . interface scope -> 0 . scope (inside if either is inside)
-	SetNode          = "node"    // keyNodeAddr or keyInsideSNATAddr -> the node's own address
-	SetServiceCIDRs  = "range"   // the Service CIDRs, as address ranges
-	SetService       = "svc"     // scope . address . protocol . port -> 0 . pool ID . slot count . affinity timeout
-	SetClass         = "class"   // slot count . affinity timeout -> goto the chain that picks an endpoint
-	SetSlot          = "slot"    // pool ID . random slot number -> 0 . endpoint ID
-	SetEndpoint      = "ep"      // endpoint ID -> address . port
-	SetAffinity      = "aff"     // pool ID . client address -> 0 . endpoint ID; filled by the rules
-	SetSourceRanges  = "allow"   // pool ID . allowed client CIDR, from spec.loadBalancerSourceRanges
-	SetMasquerade    = "masq"    // the frontends whose connections are masqueraded
-	SetHairpin       = "hairpin" // each local endpoint's IP twice, to match a pod that connects to itself
-	SetVIP           = "vip"     // ClusterIPs; ports without a frontend refuse connections
-	SetLB            = "lb"      // LoadBalancer IPs; they answer pings, and ports without a frontend drop packets
-	SetPassthrough   = "pass"    // ClusterIPs that another process serves
-	SetCount         = "count"   // pool ID . verdict; each element counts connections
+	SourceScopeMap     = "scope"   // source address range -> 0 . scope (inside or outside the cluster)
+	InterfaceScopeMap  = "link"    // incoming interface name -> scope (inside or outside the cluster)
+	CombinedScopeMap   = "either"  // source scope . interface scope -> 0 . scope (inside if either is inside)
+	NodeAddrMap        = "node"    // keyNodeAddr or keyInsideSNATAddr -> the node's own address
+	ServiceCIDRSet     = "range"   // the Service CIDRs, as address ranges
+	FrontendMap        = "svc"     // scope . address . protocol . port -> 0 . pool ID . slot count . affinity timeout
+	ClassChainMap      = "class"   // slot count . affinity timeout -> goto the chain that picks an endpoint
+	PoolSlotMap        = "slot"    // pool ID . random slot number -> 0 . endpoint ID
+	EndpointAddrMap    = "ep"      // endpoint ID -> address . port
+	SessionAffinityMap = "aff"     // pool ID . client address -> 0 . endpoint ID; filled by the rules
+	SourceRangeSet     = "allow"   // pool ID . allowed client CIDR, from spec.loadBalancerSourceRanges
+	MasqueradeSet      = "masq"    // the frontends whose connections are masqueraded
+	HairpinSet         = "hairpin" // each local endpoint's IP twice, to match a pod that connects to itself
+	ClusterIPSet       = "vip"     // ClusterIPs; ports without a frontend refuse connections
+	LoadBalancerIPSet  = "lb"      // LoadBalancer IPs; they answer pings, and ports without a frontend drop packets
+	PassthroughIPSet   = "pass"    // ClusterIPs that another process serves
+	PoolCounterSet     = "count"   // pool ID . verdict; each element counts connections
 
-	SetNodePorts = "nodeports" // address ranges in which the node's addresses accept NodePort traffic
+	NodePortAddrSet = "nodeports" // address ranges in which the node's addresses accept NodePort traffic
 )
 
 // The keys of SetNode.
@@ -106,7 +107,7 @@ func (t Table) setDefinitions() []nfnl.Set {
 
 	sets := []nfnl.Set{
 		{
-			Name:     SetScope,
+			Name:     SourceScopeMap,
 			Flags:    nfnl.Map | nfnl.Interval,
 			KeyType:  f.addrType,
 			KeyLen:   f.addrLen,
@@ -114,29 +115,29 @@ func (t Table) setDefinitions() []nfnl.Set {
 			DataLen:  8,
 		},
 		{
-			Name:     SetLink,
+			Name:     InterfaceScopeMap,
 			Flags:    nfnl.Map | nfnl.Interval,
 			KeyType:  nfnl.TypeIfName,
 			KeyLen:   nfnl.InterfaceNameSize,
 			DataType: mark,
 			DataLen:  4,
 		},
-		{Name: SetCombinedScope, Flags: nfnl.Map, KeyType: pair, KeyLen: 8, DataType: pair, DataLen: 8},
-		{Name: SetNodePorts, Flags: nfnl.Interval, KeyType: f.addrType, KeyLen: f.addrLen},
-		{Name: SetNode, Flags: nfnl.Map, KeyType: mark, KeyLen: 4, DataType: f.addrType, DataLen: f.addrLen},
-		{Name: SetServiceCIDRs, Flags: nfnl.Interval, KeyType: f.addrType, KeyLen: f.addrLen},
+		{Name: CombinedScopeMap, Flags: nfnl.Map, KeyType: pair, KeyLen: 8, DataType: pair, DataLen: 8},
+		{Name: NodePortAddrSet, Flags: nfnl.Interval, KeyType: f.addrType, KeyLen: f.addrLen},
+		{Name: NodeAddrMap, Flags: nfnl.Map, KeyType: mark, KeyLen: 4, DataType: f.addrType, DataLen: f.addrLen},
+		{Name: ServiceCIDRSet, Flags: nfnl.Interval, KeyType: f.addrType, KeyLen: f.addrLen},
 		{
-			Name:     SetService,
+			Name:     FrontendMap,
 			Flags:    nfnl.Map,
 			KeyType:  key,
 			KeyLen:   f.addrLen + 12,
 			DataType: nfnl.Concat(mark, mark, mark, mark),
 			DataLen:  16,
 		},
-		{Name: SetClass, Flags: nfnl.Map, KeyType: pair, KeyLen: 8, DataType: nfnl.TypeVerdict},
-		{Name: SetSlot, Flags: nfnl.Map, KeyType: pair, KeyLen: 8, DataType: pair, DataLen: 8},
+		{Name: ClassChainMap, Flags: nfnl.Map, KeyType: pair, KeyLen: 8, DataType: nfnl.TypeVerdict},
+		{Name: PoolSlotMap, Flags: nfnl.Map, KeyType: pair, KeyLen: 8, DataType: pair, DataLen: 8},
 		{
-			Name:     SetEndpoint,
+			Name:     EndpointAddrMap,
 			Flags:    nfnl.Map,
 			KeyType:  mark,
 			KeyLen:   4,
@@ -144,7 +145,7 @@ func (t Table) setDefinitions() []nfnl.Set {
 			DataLen:  f.addrLen + 4,
 		},
 		{
-			Name:             SetAffinity,
+			Name:             SessionAffinityMap,
 			Flags:            nfnl.Map | nfnl.Timeout | nfnl.Dynamic,
 			KeyType:          nfnl.Concat(mark, f.addrType),
 			KeyLen:           f.addrLen + 4,
@@ -154,18 +155,18 @@ func (t Table) setDefinitions() []nfnl.Set {
 			DefaultTimeoutMS: 10800 * 1000, // three hours, the default of Kubernetes
 		},
 		{
-			Name:      SetSourceRanges,
+			Name:      SourceRangeSet,
 			Flags:     nfnl.Interval | nfnl.Concatenated,
 			KeyType:   nfnl.Concat(mark, f.addrType),
 			KeyLen:    f.addrLen + 4,
 			FieldLens: [4]uint32{4, f.addrLen},
 		},
-		{Name: SetMasquerade, KeyType: key, KeyLen: f.addrLen + 12},
-		{Name: SetHairpin, KeyType: nfnl.Concat(f.addrType, f.addrType), KeyLen: 2 * f.addrLen},
-		{Name: SetVIP, KeyType: f.addrType, KeyLen: f.addrLen},
-		{Name: SetLB, KeyType: f.addrType, KeyLen: f.addrLen},
-		{Name: SetPassthrough, KeyType: f.addrType, KeyLen: f.addrLen},
-		{Name: SetCount, KeyType: pair, KeyLen: 8},
+		{Name: MasqueradeSet, KeyType: key, KeyLen: f.addrLen + 12},
+		{Name: HairpinSet, KeyType: nfnl.Concat(f.addrType, f.addrType), KeyLen: 2 * f.addrLen},
+		{Name: ClusterIPSet, KeyType: f.addrType, KeyLen: f.addrLen},
+		{Name: LoadBalancerIPSet, KeyType: f.addrType, KeyLen: f.addrLen},
+		{Name: PassthroughIPSet, KeyType: f.addrType, KeyLen: f.addrLen},
+		{Name: PoolCounterSet, KeyType: pair, KeyLen: 8},
 	}
 
 	for i := range sets {

@@ -35,7 +35,7 @@ func (t Table) localOriginRules() []nfnl.Rule {
 	masqueradedFromOutside := slices.Concat(
 		loadScopeOutside(),
 		t.loadDestination(t.loadDestAddr()),
-		exprs(nfnl.Lookup(SetMasquerade, nfnl.R(regFrontendKey))),
+		exprs(nfnl.Lookup(MasqueradeSet, nfnl.R(regFrontendKey))),
 	)
 
 	return []nfnl.Rule{
@@ -43,7 +43,7 @@ func (t Table) localOriginRules() []nfnl.Rule {
 		// the destination is a ClusterIP that also keeps the source of clients on other machines.
 		t.newRule(chainLocalOrigin, "source is inside", t.matchScopeInside(t.saddrOffset), next),
 		t.newRule(chainLocalOrigin, "masquerade as for other machines", masqueradedFromOutside, masquerade, next),
-		t.newRule(chainLocalOrigin, "ClusterIP", t.matchDestAddrIn(SetVIP), next),
+		t.newRule(chainLocalOrigin, "ClusterIP", t.matchDestAddrIn(ClusterIPSet), next),
 		t.newRule(chainLocalOrigin, "external address", masquerade, next),
 	}
 }
@@ -56,13 +56,13 @@ func (t Table) postroutingRules() []nfnl.Rule {
 	scratch := nfnl.R(0)
 	notTranslated := nfnl.MatchBits(nfnl.Ct(nfnl.CtStatus, scratch), nfnl.CtStatusDNAT, bitIsClear)
 	isMarked := nfnl.MatchBits(nfnl.Meta(nfnl.MetaMark, scratch), MasqueradeMark, bitIsSet)
-	// A hairpin connection goes from an endpoint to itself. SetHairpin is keyed by source and destination address.
+	// A hairpin connection goes from an endpoint to itself. HairpinSet is keyed by source and destination address.
 	isHairpin := exprs(
 		t.loadAddr(t.saddrOffset, 0),
 		t.loadAddr(t.daddrOffset, t.addrWords),
-		nfnl.Lookup(SetHairpin, scratch),
+		nfnl.Lookup(HairpinSet, scratch),
 	)
-	toPodInterface := nfnl.MatchMaxLengthName(nfnl.MetaOIFName, model.PodInterfacePrefix)
+	toPodInterface := nfnl.MatchFullLengthInterfaceName(nfnl.MetaOIFName, model.PodInterfacePrefix)
 
 	return []nfnl.Rule{
 		// Masquerade a connection with DNAT if it is marked, or if an endpoint connects to itself. Clear the mark, because a
@@ -85,7 +85,7 @@ func (t Table) postroutingRules() []nfnl.Rule {
 func (f *Family) snatToNodeAddr(key uint32) []nfnl.Expr {
 	return exprs(
 		nfnl.Immediate(nfnl.R(0), nfnl.NativeU32(key)),
-		nfnl.LookupMap(SetNode, nfnl.R(0), nfnl.R(f.addrWords)),
+		nfnl.LookupMap(NodeAddrMap, nfnl.R(0), nfnl.R(f.addrWords)),
 		nfnl.SNAT(f.ID, nfnl.R(f.addrWords)),
 	)
 }

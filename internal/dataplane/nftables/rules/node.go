@@ -21,20 +21,20 @@ func (f *Family) NodeElements(plan nftables.NodePlan, serviceCIDRs []netip.Prefi
 	// A packet is Outside only if both its source address and its interface are Outside. The key for that case is two zero
 	// words, the same bytes as the variable outside.
 	return map[SetName][]nfnl.Element{
-		SetScope:         sourceScopes,
-		SetLink:          interfaceScopeElements(plan.PodInterfaces),
-		SetNode:          f.nodeAddrElements(plan),
-		SetCombinedScope: {{CatchAll: true, Data: inside}, {Key: outside, Data: outside}},
-		SetServiceCIDRs:  f.intervalElements(serviceCIDRs, nil),
-		SetNodePorts:     f.intervalElements(plan.NodePortCIDRs, nil),
+		SourceScopeMap:    sourceScopes,
+		InterfaceScopeMap: interfaceScopeElements(plan.PodInterfaces),
+		NodeAddrMap:       f.nodeAddrElements(plan),
+		CombinedScopeMap:  {{CatchAll: true, Data: inside}, {Key: outside, Data: outside}},
+		ServiceCIDRSet:    f.intervalElements(serviceCIDRs, nil),
+		NodePortAddrSet:   f.intervalElements(plan.NodePortCIDRs, nil),
 	}
 }
 
 // nodeAddrElements returns the elements of SetNode. There are none if the node has no address of this family.
 func (f *Family) nodeAddrElements(plan nftables.NodePlan) []nfnl.Element {
-	source := plan.Source4
+	source := plan.NodeIPv4
 	if f.Is6 {
-		source = plan.Source6
+		source = plan.NodeIPv6
 	}
 	if !source.IsValid() {
 		return nil
@@ -42,14 +42,14 @@ func (f *Family) nodeAddrElements(plan nftables.NodePlan) []nfnl.Element {
 
 	addr := f.appendAddr(nil, source)
 	elements := []nfnl.Element{{Key: appendUint32(nil, keyNodeAddr), Data: addr}}
-	if plan.UseSourceForInside {
+	if plan.SNATInsideToNodeIP {
 		elements = append(elements, nfnl.Element{Key: appendUint32(nil, keyInsideSNATAddr), Data: addr})
 	}
 	return elements
 }
 
-// interfaceScopeElements returns the elements of SetLink. The scope is Inside for pod interfaces, and for the empty
-// interface name, which packets have if they start on the node.
+// interfaceScopeElements returns the elements of InterfaceScopeMap. The scope is Inside for pod interfaces, and for the
+// empty interface name, which packets have if they start on the node.
 func interfaceScopeElements(pods model.InterfaceMatcher) []nfnl.Element {
 	elements := []nfnl.Element{{CatchAll: true, Data: appendUint32(nil, uint32(model.Outside))}}
 
@@ -67,7 +67,7 @@ func interfaceScopeElements(pods model.InterfaceMatcher) []nfnl.Element {
 	addInside("", nfnl.InterfaceNameSize-1)
 	switch {
 	case pods.Name == "": // pods are not recognized by their interface
-	case pods.Prefix:
+	case pods.MatchPrefix:
 		addInside(pods.Name, len(pods.Name)-1)
 	default:
 		addInside(pods.Name, nfnl.InterfaceNameSize-1)

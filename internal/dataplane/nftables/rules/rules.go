@@ -65,8 +65,8 @@ type Table struct {
 	NodePortsOnAllAddrs bool
 	// ConntrackLiberal omits the rules that drop invalid packets, as kube-proxy does with nf_conntrack_tcp_be_liberal.
 	ConntrackLiberal bool
-	// NoNumgen and NoFib select the rules for a kernel that lacks the numgen or fib expression. With NoFib, SetNodePorts
-	// must contain only the machine's own addresses.
+	// NoNumgen and NoFib select the rules for a kernel that lacks the numgen or fib expression. With NoFib,
+	// NodePortAddrSet must contain only the machine's own addresses.
 	NoNumgen, NoFib bool
 }
 
@@ -156,9 +156,10 @@ func (t Table) rejectAndDropRules() []nfnl.Rule {
 // unmatchedServiceIPRules returns the rules for packets to the Service CIDRs that match no frontend.
 func (t Table) unmatchedServiceIPRules() []nfnl.Rule {
 	return []nfnl.Rule{
-		t.newRule(chainUnmatchedServiceIP, "answered by others", t.matchDestAddrIn(SetPassthrough),
+		t.newRule(chainUnmatchedServiceIP, "answered by others", t.matchDestAddrIn(PassthroughIPSet),
 			countedVerdict(nfnl.Return, "")),
-		t.newRule(chainUnmatchedServiceIP, "no such port", t.matchDestAddrIn(SetVIP), countedVerdict(nfnl.Goto, chainReject)),
+		t.newRule(chainUnmatchedServiceIP, "no such port", t.matchDestAddrIn(ClusterIPSet),
+			countedVerdict(nfnl.Goto, chainReject)),
 		t.newRule(chainUnmatchedServiceIP, "no such Service", countedVerdict(nfnl.Drop, "")),
 	}
 }
@@ -174,18 +175,19 @@ func (t Table) forwardRules() []nfnl.Rule {
 	if !t.ConntrackLiberal {
 		fromPod := append(t.loadScope(), nfnl.Cmp(nfnl.Equal, nfnl.R(regFrontendKey), nfnl.NativeU32(uint32(model.Inside))))
 		toPod := t.matchScopeInside(t.daddrOffset)
-		// SetHairpin holds each local endpoint as a pair of equal addresses, so load the source twice.
+		// HairpinSet holds each local endpoint as a pair of equal addresses, so load the source twice.
 		fromEndpoint := exprs(
 			t.loadAddr(t.saddrOffset, 0),
 			t.loadAddr(t.saddrOffset, t.addrWords),
-			nfnl.Lookup(SetHairpin, nfnl.R(0)),
+			nfnl.Lookup(HairpinSet, nfnl.R(0)),
 		)
 		for _, match := range [][]nfnl.Expr{fromPod, toPod, fromEndpoint} {
 			rules = append(rules, t.newRule(chainForward, invalidPacketRuleComment, matchInvalidTCP(), match, drop))
 		}
 	}
 
-	return append(rules, t.newRule(chainForward, "no such port of a load balancer", t.matchDestAddrIn(SetLB), drop))
+	return append(rules, t.newRule(chainForward, "no such port of a load balancer",
+		t.matchDestAddrIn(LoadBalancerIPSet), drop))
 }
 
 // dnatBaseChainRules returns the rules of a base chain that performs DNAT. If a connection's destination is a frontend,
@@ -225,9 +227,9 @@ func (t Table) frontendRules() []nfnl.Rule {
 	// The lookup in SetService leaves the class in the registers after the pool ID.
 	classRegister := t.poolRegister() + 1
 	for _, loadKey := range t.frontendKeyLoaders() {
-		add("masquerade", loadKey, exprs(nfnl.Lookup(SetMasquerade, nfnl.R(regFrontendKey))),
+		add("masquerade", loadKey, exprs(nfnl.Lookup(MasqueradeSet, nfnl.R(regFrontendKey))),
 			setMasqueradeMark(MasqueradeMark))
-		add("to its class", loadKey, exprs(t.lookupFrontend(), nfnl.LookupVerdict(SetClass, classRegister)))
+		add("to its class", loadKey, exprs(t.lookupFrontend(), nfnl.LookupVerdict(ClassChainMap, classRegister)))
 	}
 	// The frontend exists, but its class has no chain. Drop the packet instead of letting it pass without DNAT.
 	for _, loadKey := range t.frontendKeyLoaders() {
@@ -242,7 +244,7 @@ func (t Table) frontendRules() []nfnl.Rule {
 
 // gotoIfInServiceCIDRs sends packets whose destination is in the Service CIDRs to chainUnmatchedServiceIP.
 func (f *Family) gotoIfInServiceCIDRs() []nfnl.Expr {
-	return append(f.matchDestAddrIn(SetServiceCIDRs), countedVerdict(nfnl.Goto, chainUnmatchedServiceIP)...)
+	return append(f.matchDestAddrIn(ServiceCIDRSet), countedVerdict(nfnl.Goto, chainUnmatchedServiceIP)...)
 }
 
 // invalidPacketRuleComment identifies the rules that drop invalid packets, so that CountConnections can skip them.
@@ -266,9 +268,9 @@ func (f *Family) answerPing(loadDaddr nfnl.Expr) []nfnl.Expr {
 		nfnl.Payload(nfnl.TransportHeader, 0, 1, nfnl.R(0)),
 		nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{f.echoRequestType}),
 		loadDaddr,
-		nfnl.Lookup(SetLB, nfnl.R(0)),
+		nfnl.Lookup(LoadBalancerIPSet, nfnl.R(0)),
 		nfnl.Immediate(nfnl.R(0), nfnl.NativeU32(keyNodeAddr)),
-		nfnl.LookupMap(SetNode, nfnl.R(0), nfnl.R(f.addrWords)),
+		nfnl.LookupMap(NodeAddrMap, nfnl.R(0), nfnl.R(f.addrWords)),
 		nfnl.Counter(),
 		nfnl.DNATAddr(f.ID, nfnl.R(f.addrWords)),
 	)
@@ -284,7 +286,7 @@ func (t Table) Install(b *nfnl.Batch) {
 // addStaticContent adds the sets, the static chains with their rules, and the FallbackCounter.
 func (t Table) addStaticContent(b *nfnl.Batch) {
 	t.addRules(b)
-	b.AddElements(t.ID, t.Name, SetCount, nfnl.Element{CatchAll: true})
+	b.AddElements(t.ID, t.Name, PoolCounterSet, nfnl.Element{CatchAll: true})
 }
 
 // addRules adds the sets, and the static chains with their rules.
@@ -313,10 +315,10 @@ func (t Table) addRules(b *nfnl.Batch) {
 // have.
 func (t Table) AddSampleClasses(b *nfnl.Batch) {
 	samples := []Class{
-		{Slots: 1},
-		{Slots: 1, AffinitySeconds: 1},
-		{Slots: 1, HasSourceRanges: true},
-		{Slots: 1, Unserved: 1},
+		{SlotCount: 1},
+		{SlotCount: 1, AffinitySeconds: 1},
+		{SlotCount: 1, HasSourceRanges: true},
+		{SlotCount: 1, NoBackendFraction: 1},
 	}
 	for _, class := range samples {
 		t.AddClass(b, class)

@@ -207,7 +207,7 @@ func TestChangesAndRestartsNeitherOpenNorDrop(t *testing.T) {
 			}
 		})
 	}
-	for i := 1; (i <= max(5, testenv.Rounds(20)) || sent.Load() < 100) && !t.Failed(); i++ {
+	for i := 1; (i <= max(5, testenv.PropertyTestRounds(20)) || sent.Load() < 100) && !t.Failed(); i++ {
 		if i%5 == 0 {
 			w.restart()
 		}

@@ -182,17 +182,17 @@ func (l tableLayout) encodeElement(e policy.Element) iter.Seq2[string, nfnl.Elem
 
 		switch e.Set {
 		// A pod gets two elements: one selects its policies, and the other lets it connect to itself.
-		case policy.SetPod:
+		case policy.PodSubjectMap:
 			subjects := slices.Concat(value, nfnl.NativeU32(e.Value[1]))
 			if yield(set, nfnl.Element{Key: addr, Data: subjects}) {
 				yield(podToItselfSet, nfnl.Element{Key: slices.Concat(addr, addr)})
 			}
-		case policy.SetPeer:
+		case policy.PeerClassMap:
 			prefixLen := nfnl.NativeU32(uint32(e.Addrs.Bits()))
 			yield(set, nfnl.Element{Key: slices.Concat(addr, prefixLen), Data: value})
-		case policy.SetGrant:
+		case policy.GrantMap:
 			yield(set, nfnl.Element{Key: slices.Concat(id, zero, nfnl.NativeU32(secondKey)), Data: value})
-		case policy.SetPort, policy.SetPortPage:
+		case policy.PortSet, policy.PortPageSet:
 			// The protocol and the big-endian port are each padded to a 4-byte register.
 			key := append(id, byte(secondKey>>16), 0, 0, 0, byte(secondKey>>8), byte(secondKey), 0, 0)
 			yield(set, nfnl.Element{Key: key})

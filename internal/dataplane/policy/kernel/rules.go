@@ -104,18 +104,25 @@ func (l tableLayout) buildSets() []nfnl.Set {
 	threeWords := nfnl.Concat(mark, mark, mark)
 	portKeyType := nfnl.Concat(mark, nfnl.TypeProto, nfnl.TypePort)
 	sets := []nfnl.Set{
-		{Name: string(policy.SetPod), Flags: nfnl.Map, KeyType: addrType, KeyLen: addrLen, DataType: threeWords, DataLen: 12},
 		{
-			Name:     string(policy.SetPeer),
+			Name:     string(policy.PodSubjectMap),
+			Flags:    nfnl.Map,
+			KeyType:  addrType,
+			KeyLen:   addrLen,
+			DataType: threeWords,
+			DataLen:  12,
+		},
+		{
+			Name:     string(policy.PeerClassMap),
 			Flags:    nfnl.Map,
 			KeyType:  nfnl.Concat(addrType, mark),
 			KeyLen:   addrLen + 4,
 			DataType: twoWords,
 			DataLen:  8,
 		},
-		{Name: string(policy.SetGrant), Flags: nfnl.Map, KeyType: threeWords, KeyLen: 12, DataType: twoWords, DataLen: 8},
-		{Name: string(policy.SetPort), KeyType: portKeyType, KeyLen: 12},
-		{Name: string(policy.SetPortPage), KeyType: portKeyType, KeyLen: 12},
+		{Name: string(policy.GrantMap), Flags: nfnl.Map, KeyType: threeWords, KeyLen: 12, DataType: twoWords, DataLen: 8},
+		{Name: string(policy.PortSet), KeyType: portKeyType, KeyLen: 12},
+		{Name: string(policy.PortPageSet), KeyType: portKeyType, KeyLen: 12},
 		{Name: podToItselfSet, KeyType: nfnl.Concat(addrType, addrType), KeyLen: 2 * addrLen},
 	}
 
@@ -192,7 +199,7 @@ func matchPodInterface(d netpol.Direction) exprs {
 	if d == netpol.Ingress {
 		ifName = nfnl.MetaOIFName
 	}
-	return nfnl.MatchMaxLengthName(ifName, model.PodInterfacePrefix)
+	return nfnl.MatchFullLengthInterfaceName(ifName, model.PodInterfacePrefix)
 }
 
 // buildChains returns all chains of the table. Packets are checked after DNAT and before SNAT.
@@ -317,7 +324,7 @@ func (l tableLayout) loadSubjects(d netpol.Direction) exprs {
 	if d == netpol.Ingress {
 		podAddr = dstAddr
 	}
-	return exprs{l.loadAddr(podAddr, 0), nfnl.LookupMap(string(policy.SetPod), nfnl.R(0), nfnl.R(regSubjects-1))}
+	return exprs{l.loadAddr(podAddr, 0), nfnl.LookupMap(string(policy.PodSubjectMap), nfnl.R(0), nfnl.R(regSubjects-1))}
 }
 
 // directionChains returns the chains that check a packet in direction d. They return to the calling chain if the packet
@@ -360,7 +367,7 @@ func (l tableLayout) policyChains(d netpol.Direction, name, onMiss string) []cha
 			l.loadAddr(peerAddr, 0),
 			nfnl.Bitwise(nfnl.R(0), nfnl.R(0), mask, make([]byte, len(mask))),
 			nfnl.Immediate(nfnl.R(l.addrWords()), nfnl.NativeU32(uint32(bits))),
-			nfnl.LookupMap(string(policy.SetPeer), nfnl.R(0), nfnl.R(subjectReg+1)),
+			nfnl.LookupMap(string(policy.PeerClassMap), nfnl.R(0), nfnl.R(subjectReg+1)),
 		}
 		classKey := slices.Concat(l.loadSubjects(d), loadClass)
 		classChain := l.newChain(fmt.Sprint(name, "-", bits), grantRules(classKey, subjectReg, anyPeerChain.Name)...)
@@ -376,7 +383,7 @@ func (l tableLayout) policyChains(d netpol.Direction, name, onMiss string) []cha
 // grantRules returns the rules that allow a packet if the pod's policies open its port to the peer. Other packets go to
 // the chain onMiss. loadKey must load the key for SetGrant, starting at keyRegister.
 func grantRules(loadKey exprs, keyRegister int, onMiss string) []exprs {
-	lookupGrant := nfnl.LookupMap(string(policy.SetGrant), nfnl.R(keyRegister), nfnl.R(regPortList-1))
+	lookupGrant := nfnl.LookupMap(string(policy.GrantMap), nfnl.R(keyRegister), nfnl.R(regPortList-1))
 	loadList := slices.Concat(loadKey, exprs{lookupGrant})
 
 	// The key of the port sets takes three registers: the port list's ID, the protocol and the destination port.
@@ -384,12 +391,12 @@ func grantRules(loadKey exprs, keyRegister int, onMiss string) []exprs {
 	loadProtocol := nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(regPortList+1))
 	loadPortKey := slices.Concat(loadList, exprs{loadProtocol, loadDestinationPort(portReg)})
 
-	matchPort := exprs{nfnl.Lookup(string(policy.SetPort), nfnl.R(regPortList))}
-	matchAllPorts := exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(regPortList), nfnl.NativeU32(policy.AllPorts))}
+	matchPort := exprs{nfnl.Lookup(string(policy.PortSet), nfnl.R(regPortList))}
+	matchAllPorts := exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(regPortList), nfnl.NativeU32(policy.AllPortsListID))}
 	// SetPortPage stores blocks of 256 ports under their first port, so clear the port's low byte.
 	matchPage := exprs{
 		nfnl.Bitwise(portReg, portReg, []byte{0xff, 0}, []byte{0, 0}),
-		nfnl.Lookup(string(policy.SetPortPage), nfnl.R(regPortList)),
+		nfnl.Lookup(string(policy.PortPageSet), nfnl.R(regPortList)),
 	}
 
 	pass := verdictExprs(nfnl.Return, "")

@@ -21,8 +21,9 @@ import (
 
 // Document is one YAML document or JSON value of a file.
 type Document struct {
-	// Discovered is true if the document was not named by the user but found in a directory, so it may not be a manifest.
-	Discovered bool
+	// FoundInDirectory is true if the document was not named by the user but found in a directory, so it may not be a
+	// manifest.
+	FoundInDirectory bool
 	// Chart is set only if minato ran Helm to render the document.
 	Chart *Chart
 
@@ -66,7 +67,7 @@ func (d *Document) Template() string { return d.helmTemplate }
 // WithContent returns a document with new JSON content and the source positions of d.
 func (d *Document) WithContent(value []byte) *Document {
 	changed := NewRendered(value, d.file, d.renderRunID, d.Locate)
-	changed.Discovered = d.Discovered
+	changed.FoundInDirectory = d.FoundInDirectory
 	changed.Chart = d.Chart
 	changed.namespace = d.namespace
 	return changed
@@ -101,13 +102,13 @@ func (d *Document) JSON() ([]byte, *Diagnostic) {
 	switch {
 	case err == nil:
 		d.value = value
-	case d.Discovered && !typeFieldPattern.Match(d.text): // such as JSON with comments
+	case d.FoundInDirectory && !typeFieldPattern.Match(d.text): // such as JSON with comments
 		d.value = []byte("null")
 	default:
 		d.problem = &Diagnostic{
 			Position: d.positionAt(line),
 			Reason:   err.Error(),
-			Warning:  err == errUnrendered && d.Discovered,
+			Warning:  err == errUnrendered && d.FoundInDirectory,
 		}
 	}
 	return d.value, d.problem

@@ -38,7 +38,7 @@ func render(t *testing.T, template string, change func(*Renderer, *Release)) (ou
 	if change != nil {
 		change(r, &rel)
 	}
-	result := r.Start(rel)()
+	result := r.StartRender(rel)()
 	for _, d := range result.Documents {
 		out += string(d.Field("data.a"))
 	}

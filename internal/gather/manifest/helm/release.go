@@ -92,10 +92,10 @@ type Result struct {
 // crdKindLine identifies CRDs. They are dropped, because they are large and do not affect connections.
 const crdKindLine = "\nkind: CustomResourceDefinition\n"
 
-// Start begins to render a release in the background, and returns a function that waits for the result. Call wait on
-// the goroutine that called Start, because documents are not safe for concurrent use. If r is nil, the release is
+// StartRender begins to render a release in the background, and returns a function that waits for the result. Call wait
+// on the goroutine that called Start, because documents are not safe for concurrent use. If r is nil, the release is
 // reported as unrendered.
-func (r *Renderer) Start(rel Release) (wait func() Result) {
+func (r *Renderer) StartRender(rel Release) (wait func() Result) {
 	if r == nil {
 		return func() Result { return Result{Problems: []document.Diagnostic{rel.UnrenderedWarning()}} }
 	}
@@ -194,7 +194,7 @@ func (rel Release) buildResult(rendered []*document.Document) Result {
 			return position
 		})
 
-		doc.Discovered = true
+		doc.FoundInDirectory = true
 		doc.Chart = &document.Chart{Downloaded: !isLocal, MissingValuesNote: missingValuesNote}
 		result.Documents = append(result.Documents, doc)
 	}

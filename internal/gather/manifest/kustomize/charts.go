@@ -18,7 +18,7 @@ import (
 func (c *cleaner) renderCharts(k *Kustomization) (entries []string) {
 	var waits []func() helm.Result
 	for i := range k.HelmCharts {
-		waits = append(waits, c.Helm.Start(c.newRelease(k, i)))
+		waits = append(waits, c.Helm.StartRender(c.newRelease(k, i)))
 	}
 
 	for i, chart := range k.HelmCharts {

@@ -215,7 +215,7 @@ func (b *build) collectDocuments(objects resmap.ResMap) error {
 		if written := b.documentsByFile[file]; len(written) > 0 {
 			d.Chart = written[0].Chart
 		}
-		d.Discovered = true
+		d.FoundInDirectory = true
 		b.Documents = append(b.Documents, d)
 	}
 	return nil

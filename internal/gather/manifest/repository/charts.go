@@ -50,7 +50,7 @@ func (d *deployment) renderCharts(depth int) {
 		if depth > maxDepth {
 			rel.Err = fmt.Errorf("more than %d charts create one another", maxDepth)
 		}
-		waits = append(waits, d.helm.Start(rel))
+		waits = append(waits, d.helm.StartRender(rel))
 	}
 
 	for i, dep := range waiting {

@@ -274,7 +274,7 @@ func (s *scanner) loadDocuments(file string) []*document.Document {
 	}
 
 	for _, d := range s.documentsByFile[file] {
-		d.Discovered = true
+		d.FoundInDirectory = true
 	}
 	return s.documentsByFile[file]
 }

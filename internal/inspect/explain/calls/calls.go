@@ -15,9 +15,9 @@ import (
 	"minato/internal/model"
 )
 
-// AmendFunc adjusts a result with the caller's knowledge of objects that were not read, such as unrendered Helm charts.
-// It may be nil.
-type AmendFunc func(*explain.Result)
+// AmendResultFunc adjusts a result with the caller's knowledge of objects that were not read, such as unrendered Helm
+// charts. It may be nil.
+type AmendResultFunc func(*explain.Result)
 
 // tracedCall is a connection that a workload is configured to open, with the outcome of tracing it.
 type tracedCall struct {
@@ -29,7 +29,7 @@ type tracedCall struct {
 
 // AddToReport traces the calls of the workloads in a namespace, and adds the calls and their findings to report. An
 // empty namespace means all namespaces.
-func AddToReport(w explain.World, namespace string, amend AmendFunc, report *check.Report) {
+func AddToReport(w explain.World, namespace string, amend AmendResultFunc, report *check.Report) {
 	if w.Pods == nil || w.Workloads == nil {
 		return
 	}

@@ -16,7 +16,7 @@ import (
 
 type tracer struct {
 	trace.Tracer
-	amendResult AmendFunc
+	amendResult AmendResultFunc
 }
 
 // traceWorkload traces the calls of one workload. If the workload cannot use DNS at all, that is reported only for the
@@ -43,7 +43,7 @@ func (t tracer) traceWorkload(caller facts.Caller) (calls []tracedCall) {
 			Verdict:    result.Verdict,
 			Certain:    result.Certain,
 			Code:       result.Code,
-			Cause:      cmp.Or(result.Unknown.Text, result.Cause),
+			Cause:      cmp.Or(result.MissingFact.Text, result.Cause),
 		}}
 
 		t.diagnoseCall(&traced, call, &result)
@@ -130,7 +130,7 @@ func (t tracer) isPlaceholderAddr(a netip.Addr) bool {
 // diagnoseCall sets the finding and advice of a call if the calling workload's configuration may be at fault. It
 // ignores faults of the target Service, which are reported for that Service.
 func (t tracer) diagnoseCall(traced *tracedCall, call facts.Call, result *explain.Result) {
-	if result.Unknown.Text != "" || result.Code == "" {
+	if result.MissingFact.Text != "" || result.Code == "" {
 		return
 	}
 
@@ -168,7 +168,7 @@ func (t tracer) diagnoseCall(traced *tracedCall, call facts.Call, result *explai
 	traced.finding = result.Diagnosis()
 	traced.advice = []string{result.Fix}
 	// If NetworkPolicies can affect this kind of finding, suggest the query that prints their rules.
-	if traced.finding.Code.Doc().ChangedBy&model.UnreadPolicies != 0 {
+	if traced.finding.Code.Doc().DependsOnUnread&model.UnreadPolicies != 0 {
 		traced.advice = append(traced.advice,
 			fmt.Sprintf("`minato explain %s --from %s/%s/%s` shows the rules", traced.Address,
 				strings.ToLower(traced.Kind), traced.Namespace, traced.Name))

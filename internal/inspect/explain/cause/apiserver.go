@@ -16,14 +16,14 @@ func (c *Cluster) APIServerOrigins() (origins []explain.Origin) {
 	}
 
 	add := func(o explain.Origin) {
-		o.APIServer = true
+		o.IsAPIServer = true
 		if !slices.Contains(origins, o) {
 			origins = append(origins, o)
 		}
 	}
 
 	// Under `minato up`, the API server connects from the first running node. Elsewhere it may use Konnectivity agents.
-	if c.PolicyEngine != nil || (c.LocalDNS && !c.Snapshot.AgentsKnown()) {
+	if c.PolicyEngine != nil || (c.HasNodeLocalDNS && !c.Snapshot.AgentsKnown()) {
 		for n := range c.Snapshot.Nodes() {
 			if n.Ready {
 				add(explain.NodeOrigin(n))

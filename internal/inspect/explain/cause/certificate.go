@@ -47,7 +47,7 @@ func (in Ingresses) DiagnoseCertificate(host string, entry *table.TLSEntry, defa
 		}
 		if ing != nil && len(ing.TLS) > 0 && len(ing.TLS[0].Hosts) > 0 {
 			finding.Text = fmt.Sprintf("spec.tls of Ingress %s names %s, not %s", ing.Name,
-				explain.JoinFirst(ing.TLS[0].Hosts, ", "), host)
+				explain.JoinFirstThree(ing.TLS[0].Hosts, ", "), host)
 		}
 	case entry.Secret == "":
 		finding = model.Finding{

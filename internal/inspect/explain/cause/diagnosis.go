@@ -160,7 +160,7 @@ func (d noBackendsCheck) reportPortMismatch(advice mismatchAdvice, backends []*m
 	if d.svc.Selector != "" {
 		if !d.reportUnknownTargetPort() {
 			d.reportCauseAndFix(fmt.Sprintf("its endpoints have ports named %s, and none for port %q",
-				formatPortNames(d.svc), d.result.Port), ": ",
+				formatPortNames(d.svc), d.result.PortName), ": ",
 				"its targetPort must be one that containers of the pods have")
 		}
 		return
@@ -202,7 +202,7 @@ func (d noBackendsCheck) diagnoseWithoutSelector() {
 // label resembles the name of this Service.
 func (d noBackendsCheck) reportMislabeledSlices() {
 	svcName := d.svc.Name.Name
-	labels := d.Pods.SliceOwners(d.svc.Name.Namespace)
+	labels := d.Pods.ServicesBySliceName(d.svc.Name.Namespace)
 	for _, name := range slices.Sorted(maps.Keys(labels)) {
 		label := labels[name]
 		hasOwner := d.Snapshot.Service(model.ServiceName{Namespace: d.svc.Name.Namespace, Name: label}) != nil

@@ -27,7 +27,7 @@ func (gw Gateways) IsManaged(g *model.Gateway) bool { return g.Controller == mod
 // ReportedStatus returns the status that a controller has written for an object. It returns an empty status, never nil,
 // if there is none or if the objects come from manifests.
 func (gw Gateways) ReportedStatus(o model.ObjectRef) *model.ReportedStatus {
-	if r, _ := gw.API.Reported.Get(o); r != nil && !gw.FromManifests {
+	if r, _ := gw.API.ReportedStatuses.Get(o); r != nil && !gw.FromManifests {
 		return r
 	}
 	return &model.ReportedStatus{}
@@ -136,8 +136,8 @@ func (gw Gateways) FindListener(g *model.Gateway, port uint16, p model.Protocol,
 	return nil
 }
 
-// HasHost reports whether one of a route's own hostnames matches a host.
-func HasHost(r *model.Route, host string) bool {
+// RouteHasHost reports whether one of a route's own hostnames matches a host.
+func RouteHasHost(r *model.Route, host string) bool {
 	return slices.ContainsFunc(r.Hostnames, func(h string) bool { return model.HostnameCovers(h, host) })
 }
 
@@ -159,8 +159,8 @@ func (gw Gateways) MatchScore(g *model.Gateway, to explain.Destination) (score i
 		func(l *model.Listener) bool { return l.Hostname != "" && model.HostnameCovers(l.Hostname, host) })
 	attached := false
 	for _, r := range gw.ChildRoutes(g.Ref.ObjectName) {
-		namesHost = namesHost || HasHost(r, host)
-		attached = attached || (l != nil && route.IsAttached(r, l.Ref) && (len(r.Hostnames) == 0 || HasHost(r, host)))
+		namesHost = namesHost || RouteHasHost(r, host)
+		attached = attached || (l != nil && route.IsAttached(r, l.Ref) && (len(r.Hostnames) == 0 || RouteHasHost(r, host)))
 	}
 
 	switch {

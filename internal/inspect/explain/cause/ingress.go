@@ -40,7 +40,7 @@ func (in Ingresses) DiagnoseUnclaimed(ing *model.Ingress) (reason string, advice
 			ing.Findings.Texts(), true
 	}
 
-	advice = in.Workloads.Warnings("Ingress", ing.Name)
+	advice = in.Workloads.WarningEvents("Ingress", ing.Name)
 	classNames := strings.Join(slices.Sorted(maps.Keys(in.IngressClasses)), " or ")
 	class, classExists := in.IngressClasses[ing.Class]
 	hasDefaultClass := false
@@ -150,15 +150,15 @@ func (in Ingresses) SimilarBackendAdvice(name model.ServiceName, port model.Port
 	}
 
 	return fmt.Sprintf("name Service %s as the backend, or create Service %s",
-		explain.JoinFirst(candidates, " or "), name.Name)
+		explain.JoinFirstThree(candidates, " or "), name.Name)
 }
 
 // HasPassthroughAnnotation reports whether an Ingress has the annotation ssl-passthrough, even if that has no effect.
 func HasPassthroughAnnotation(i *model.Ingress) bool {
-	if i.Passthrough || i.Raw == nil {
+	if i.Passthrough || i.Unparsed == nil {
 		return i.Passthrough
 	}
-	on, _ := strconv.ParseBool(i.Raw.Annotations["nginx.ingress.kubernetes.io/ssl-passthrough"])
+	on, _ := strconv.ParseBool(i.Unparsed.Annotations["nginx.ingress.kubernetes.io/ssl-passthrough"])
 	return on
 }
 
@@ -198,11 +198,11 @@ func (in Ingresses) IsControllerService(s *model.Service, i *model.Ingress) bool
 			return true
 		}
 	}
-	return SharesAddress(s, i)
+	return IngressHasServiceAddress(s, i)
 }
 
-// SharesAddress reports whether the status of an Ingress names an address of a Service.
-func SharesAddress(s *model.Service, i *model.Ingress) bool {
+// IngressHasServiceAddress reports whether the status of an Ingress names an address of a Service.
+func IngressHasServiceAddress(s *model.Service, i *model.Ingress) bool {
 	return slices.ContainsFunc(s.LoadBalancerAddrs, func(a netip.Addr) bool { return slices.Contains(i.Addrs, a) }) ||
 		slices.ContainsFunc(s.LoadBalancerHosts, func(h string) bool { return slices.Contains(i.Hostnames, h) })
 }
@@ -302,7 +302,7 @@ func (in Ingresses) DiagnoseUnrouted(plan *route.Plan, e route.Explanation, u *u
 	}
 
 	finding.Text = fmt.Sprintf("no rule matches the path %s; host %s has only %s", u.EscapedPath(), name,
-		explain.JoinFirst(paths, ", "))
+		explain.JoinFirstThree(paths, ", "))
 	finding.Fix = "add a rule with `pathType: Prefix` that covers the path, or ask for one that has a rule"
 	if slices.ContainsFunc(host.AllRules(), func(r *table.Rule) bool { return len(r.Rewrite) > 0 }) {
 		finding.Text += ", with a rewrite, so the program's own links and redirects lack the prefix"
@@ -336,6 +336,7 @@ func diagnoseUnknownHost(plan *route.Plan, name string) model.Finding {
 	sharedLabels := func(host string) int { return len(slices.DeleteFunc(strings.Split(host, "."), isUnshared)) }
 	slices.SortStableFunc(hosts, func(a, b string) int { return sharedLabels(b) - sharedLabels(a) })
 
-	finding.Fix = fmt.Sprintf("ask for a host that has rules (%s), or %s", explain.JoinFirst(hosts, ", "), finding.Fix)
+	finding.Fix = fmt.Sprintf("ask for a host that has rules (%s), or %s",
+		explain.JoinFirstThree(hosts, ", "), finding.Fix)
 	return finding
 }

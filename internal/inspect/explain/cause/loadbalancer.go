@@ -22,7 +22,7 @@ func (c *Cluster) LoadBalancers() LoadBalancers { return LoadBalancers{c} }
 // DiagnosePending says why a Service of type LoadBalancer has no address.
 func (lb LoadBalancers) DiagnosePending(s *model.Service) (reason string, advice []string) {
 	if lb.APIOnly {
-		if reports := lb.Workloads.Warnings("Service", s.Name); len(reports) > 0 {
+		if reports := lb.Workloads.WarningEvents("Service", s.Name); len(reports) > 0 {
 			return reports[0], reports[1:]
 		}
 	}
@@ -84,7 +84,8 @@ func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announ
 		return cause, []string{fix}, false
 	}
 	// No minato agent is known, so assume MetalLB. It skips nodes with the label exclude-from-external-load-balancers.
-	if lb.APIOnly && !lb.LocalDNS && !lb.Snapshot.AgentsKnown() && lb.Snapshot.NodeByName(a.Node).NoLoadBalancers {
+	if lb.APIOnly && !lb.HasNodeLocalDNS && !lb.Snapshot.AgentsKnown() &&
+		lb.Snapshot.NodeByName(a.Node).ExcludedFromLoadBalancers {
 		return fmt.Sprintf("all nodes have the %s, so MetalLB does not announce %s", announce.ExcludedByLabel, a.Addr),
 			[]string{"remove the label from a node, or start MetalLB's speaker with --ignore-exclude-lb"}, false
 	}
@@ -92,7 +93,7 @@ func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announ
 	// Guess whether the address is in the node's subnet. That is not needed if minato announces it, because the agent
 	// knows the real subnets and would have reported a mismatch above.
 	nodeAddr := lb.Snapshot.NodeByName(a.Node).Addr(false)
-	mustGuess := lb.APIOnly && !lb.FromManifests && !lb.AgentsAnnounce
+	mustGuess := lb.APIOnly && !lb.FromManifests && !lb.AgentsAnnounceAddresses
 	if mustGuess && nodeAddr.IsValid() && a.Addr.Is4() &&
 		!netip.PrefixFrom(nodeAddr, assumedLANPrefixBits).Contains(a.Addr) {
 		return fmt.Sprintf("%s may be outside the network of %s, which has the address %s", a.Addr, a.Node, nodeAddr),
@@ -129,7 +130,7 @@ func (lb LoadBalancers) diagnoseUnannounced(s *model.Service, a *announce.Announ
 	switch pool := l.PoolByAddr(a.Addr); {
 	case a.Reason == announce.NoAdvertisement && pool.IsBGPOnly():
 		advice = append(advice, "let the serviceSelectors of a BGPAdvertisement of the pool select the Service")
-	case a.Reason == announce.NoAdvertisement && len(pool.Advertisements) == 0 && len(l.Peers)+len(l.BGPNotes()) > 0:
+	case a.Reason == announce.NoAdvertisement && len(pool.L2Advertisements) == 0 && len(l.Peers)+len(l.BGPNotes()) > 0:
 		advice = append([]string{fmt.Sprintf("pool %s needs a valid BGPAdvertisement in its namespace, or an "+
 			"L2Advertisement for clients on the LAN", a.Pool)}, bgpConfigProblemsOr(l)...)
 	case a.Reason == announce.NoAdvertisement:
@@ -150,13 +151,13 @@ func (lb LoadBalancers) diagnoseUnannounced(s *model.Service, a *announce.Announ
 	}
 
 	details := strings.Join(skippedNodes[:min(len(skippedNodes), explain.MaxAddrs)], "; ")
-	reason = fmt.Sprintf("%s: %s", lb.UnannouncedPrefix(a), cmp.Or(details, a.Reason.String()))
+	reason = fmt.Sprintf("%s: %s", lb.UnannouncedMessage(a), cmp.Or(details, a.Reason.String()))
 	return reason, advice, true
 }
 
-// UnannouncedPrefix returns the start of the message for an unannounced address. The wording depends on whether the
+// UnannouncedMessage returns the start of the message for an unannounced address. The wording depends on whether the
 // pool uses only BGP.
-func (lb LoadBalancers) UnannouncedPrefix(a *announce.Announcement) string {
+func (lb LoadBalancers) UnannouncedMessage(a *announce.Announcement) string {
 	if pool := lb.Snapshot.LoadBalancing.PoolByAddr(a.Addr); pool != nil && pool.IsBGPOnly() {
 		return fmt.Sprintf("no node advertises %s by BGP", a.Addr)
 	}
@@ -171,7 +172,7 @@ func (lb LoadBalancers) BGPRouting(a *announce.Announcement) *explain.BGPRouting
 	}
 
 	entries, excluded := a.BGPAdvertisers()
-	routing := &explain.BGPRouting{Entries: []explain.EntryNode{}}
+	routing := &explain.BGPRouting{EntryNodes: []explain.EntryNode{}}
 	for _, l := range excluded {
 		routing.Excluded = append(routing.Excluded, explain.ExcludedNode{Node: l.Node, Reason: l.Reason.String()})
 	}
@@ -191,7 +192,7 @@ func (lb LoadBalancers) BGPRouting(a *announce.Announcement) *explain.BGPRouting
 				})
 			}
 		}
-		routing.Entries = append(routing.Entries, entry)
+		routing.EntryNodes = append(routing.EntryNodes, entry)
 	}
 	return routing
 }
@@ -217,8 +218,8 @@ func (lb LoadBalancers) DiagnoseUnadvertised(
 	case len(routing.UsableEntries()) > 0, config.OtherLoadBalancer != "", lb.NodesUnreadable:
 		return "", nil
 	// Nodes would advertise the address, but all their sessions are down. Show the first one as an example.
-	case len(routing.Entries) > 0:
-		first := routing.Entries[0].Sessions[0]
+	case len(routing.EntryNodes) > 0:
+		first := routing.EntryNodes[0].Sessions[0]
 		detail := strings.TrimSuffix(first.Peer+": "+first.Reason, ": ")
 		reason = fmt.Sprintf("no router gets a route for %s, because all BGP sessions for it are down; %s with %s",
 			addr, first.Node, detail)

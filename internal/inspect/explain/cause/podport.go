@@ -14,15 +14,15 @@ import (
 
 // PortState describes whether a process listens on a port of a pod, as far as that is known.
 type PortState struct {
-	RefusalReason    string   // why connections are refused; set only if the sockets were read
-	doubtReason      string   // why connections may be refused
-	Listening        bool     // confirmed by the sockets or by a kubelet probe
-	alternativePorts []uint16 // ports on which the pod listens, or may listen, instead
-	Undeclared       bool     // doubtReason is that no container declares the port
-	Unprobed         bool     // doubtReason is that the pod's probes use another port
-	WeakDoubt        bool     // the probes' port may be only for health checks, so report no finding
-	LoopbackOnly     bool     // a process listens on the port, but at another address, usually loopback
-	IPv4Only         bool     // the process listens only on IPv4, and the client uses IPv6
+	RefusalReason        string   // why connections are refused; set only if the sockets were read
+	doubtReason          string   // why connections may be refused
+	Listening            bool     // confirmed by the sockets or by a kubelet probe
+	alternativePorts     []uint16 // ports on which the pod listens, or may listen, instead
+	PortNotDeclared      bool     // doubtReason is that no container declares the port
+	ProbesUseOtherPort   bool     // doubtReason is that the pod's probes use another port
+	MayBeHealthCheckPort bool     // the probes' port may be only for health checks, so report no finding
+	LoopbackOnly         bool     // a process listens on the port, but at another address, usually loopback
+	IPv4Only             bool     // the process listens only on IPv4, and the client uses IPv6
 }
 
 // sortedAlternativePorts returns alternativePorts sorted and without duplicates.
@@ -81,7 +81,7 @@ func (c *Cluster) InspectPodPort(pod *model.Pod, addr netip.AddrPort, protocol m
 	}
 
 	if len(appPorts) > 0 {
-		state.Undeclared = true
+		state.PortNotDeclared = true
 		state.doubtReason = fmt.Sprintf("no container declares port %d/%s, only %s", port,
 			protocol, explain.FormatContainerPorts(appPorts))
 	}
@@ -119,10 +119,10 @@ func portStateFromProbes(s *model.Service, p *model.Pod, port uint16) (state Por
 
 	isSimpleApp := len(p.Containers) == 1 && len(s.Ports) == 1 && slices.Contains(commonWebPorts, probed)
 	return PortState{
-		Unprobed:         true,
-		WeakDoubt:        !isSimpleApp || (!probesRootPath && len(p.Ports) > 0),
-		alternativePorts: []uint16{probed},
-		doubtReason:      fmt.Sprintf("the probes go to port %d, and the targetPort is %d", probed, port),
+		ProbesUseOtherPort:   true,
+		MayBeHealthCheckPort: !isSimpleApp || (!probesRootPath && len(p.Ports) > 0),
+		alternativePorts:     []uint16{probed},
+		doubtReason:          fmt.Sprintf("the probes go to port %d, and the targetPort is %d", probed, port),
 	}
 }
 
@@ -169,11 +169,11 @@ type PortCheck struct {
 	Port             uint16
 	Protocol         model.Protocol
 
-	Pods, UnverifiedPods   int
-	SuspectPods            []model.Pod // pods that refuse the connection, or may
-	FirstSuspect           PortState   // the state of SuspectPods[0]
-	healthyWorkloads       []string    // the owners of the pods that are not suspect
-	alternativeServicePort string      // a Service port that leads to the port on which the pod does listen
+	PodCount, UnverifiedPodCount int
+	SuspectPods                  []model.Pod // pods that refuse the connection, or may
+	FirstSuspect                 PortState   // the state of SuspectPods[0]
+	healthyWorkloads             []string    // the owners of the pods that are not suspect
+	alternativeServicePort       string      // a Service port that leads to the port on which the pod does listen
 }
 
 // Add inspects one more backend pod, records the result, and returns it.
@@ -185,9 +185,9 @@ func (pc *PortCheck) Add(cluster *Cluster, p model.Pod, addr netip.AddrPort) Por
 		state = portStateFromProbes(pc.Service, &p, addr.Port())
 	}
 
-	pc.Pods++
+	pc.PodCount++
 	if !state.Listening && state.RefusalReason == "" {
-		pc.UnverifiedPods++
+		pc.UnverifiedPodCount++
 	}
 
 	if state.mayRefuse() {
@@ -225,19 +225,19 @@ func (pc *PortCheck) findAlternativeServicePort(cluster *Cluster, p *model.Pod) 
 	return ""
 }
 
-// UsesOtherObjects reports whether the text of Advice is based on other pods or Services, and not only on the sockets
-// of the failing pod.
-func (pc *PortCheck) UsesOtherObjects() bool {
+// AdviceUsesOtherObjects reports whether the text of Advice is based on other pods or Services, and not only on the
+// sockets of the failing pod.
+func (pc *PortCheck) AdviceUsesOtherObjects() bool {
 	return !pc.FirstSuspect.LoopbackOnly && (pc.alternativeServicePort != "" ||
-		(pc.Service != nil && pc.Service.Selector != "" && len(pc.SuspectPods) < pc.Pods))
+		(pc.Service != nil && pc.Service.Selector != "" && len(pc.SuspectPods) < pc.PodCount))
 }
 
 // Code returns the finding code for Problem.
 func (pc *PortCheck) Code() model.Code {
 	switch {
-	case pc.FirstSuspect.Undeclared:
+	case pc.FirstSuspect.PortNotDeclared:
 		return model.PortUndeclared
-	case pc.FirstSuspect.Unprobed:
+	case pc.FirstSuspect.ProbesUseOtherPort:
 		return model.PortUnprobed
 	}
 	return model.PortClosed
@@ -248,13 +248,13 @@ func (pc *PortCheck) Problem() string {
 	subject := "pod " + pc.SuspectPods[0].Namespace + "/" + pc.SuspectPods[0].Name
 	reason := cmp.Or(pc.FirstSuspect.RefusalReason, pc.FirstSuspect.doubtReason)
 	switch {
-	case len(pc.SuspectPods) < pc.Pods:
-		return fmt.Sprintf("in %d of %s, such as %s, %s", len(pc.SuspectPods), plural.Count(pc.Pods, "pod"),
+	case len(pc.SuspectPods) < pc.PodCount:
+		return fmt.Sprintf("in %d of %s, such as %s, %s", len(pc.SuspectPods), plural.Count(pc.PodCount, "pod"),
 			pc.SuspectPods[0].Name, reason)
-	case pc.Pods == 2:
+	case pc.PodCount == 2:
 		return "in both pods, " + reason
-	case pc.Pods > 1:
-		return fmt.Sprintf("in all %d pods, %s", pc.Pods, reason)
+	case pc.PodCount > 1:
+		return fmt.Sprintf("in all %d pods, %s", pc.PodCount, reason)
 	}
 	return fmt.Sprintf("in %s, %s", subject, reason)
 }
@@ -292,7 +292,7 @@ func (pc *PortCheck) Advice() string {
 	case slices.Contains(pc.healthyWorkloads, p.Owner):
 		return fmt.Sprintf("other pods of %s listen: read the log of pod %s, and add a readinessProbe, so that such a pod "+
 			"gets no connections", p.Owner, p.Name)
-	case pc.Service != nil && pc.Service.Selector != "" && len(pc.SuspectPods) < pc.Pods:
+	case pc.Service != nil && pc.Service.Selector != "" && len(pc.SuspectPods) < pc.PodCount:
 		return fmt.Sprintf("selector %s also matches %s: if it does not belong to the Service, add a label that it lacks "+
 			"to the selector",
 			pc.Service.Selector, cmp.Or(p.Owner, "pod "+p.Name))

@@ -17,14 +17,14 @@ func FormatCondition(c model.Condition, generation int64) string {
 	if c.Message == "" {
 		text = text[:len(text)-len(": ")]
 	}
-	if !IsCurrent(c, generation) {
+	if !IsConditionCurrent(c, generation) {
 		text += fmt.Sprintf(" [for generation %d, not the current %d]", c.Generation, generation)
 	}
 	return text
 }
 
-// IsCurrent reports whether a condition is about the present generation of its object.
-func IsCurrent(c model.Condition, generation int64) bool {
+// IsConditionCurrent reports whether a condition is about the present generation of its object.
+func IsConditionCurrent(c model.Condition, generation int64) bool {
 	return c.Generation == 0 || c.Generation >= generation
 }
 
@@ -32,7 +32,7 @@ func IsCurrent(c model.Condition, generation int64) bool {
 // do not count as false.
 func FindFalseCondition(conditions model.Conditions, kind string, generation int64) (c model.Condition, isFalse bool) {
 	c, ok := conditions.Get(kind)
-	return c, ok && !c.True && c.Reason != reasonPending && IsCurrent(c, generation)
+	return c, ok && !c.True && c.Reason != reasonPending && IsConditionCurrent(c, generation)
 }
 
 // UsesReportedStatus reports whether explain should also read the status that a controller wrote for Gateway g and its
@@ -125,7 +125,7 @@ func (cs Conditions) DiagnoseRouteStatus(r *model.Route, p model.RouteParent) (r
 		}
 	}
 
-	if c, ok := conditions.Get(model.Accepted); !ok || !c.True || !IsCurrent(c, r.Generation) {
+	if c, ok := conditions.Get(model.Accepted); !ok || !c.True || !IsConditionCurrent(c, r.Generation) {
 		return "no controller has accepted its current version at " + p.Ref.String(), false
 	}
 	return "", false

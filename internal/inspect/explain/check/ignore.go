@@ -31,24 +31,24 @@ func (r *Report) IgnoreAnnotated(annotation func(model.ObjectRef) string) {
 	})
 }
 
-// Exception is one --ignore argument. It matches the findings with a code, optionally only in one object, file or
+// IgnoreRule is one --ignore argument. It matches the findings with a code, optionally only in one object, file or
 // directory.
-type Exception struct{ code, scope string }
+type IgnoreRule struct{ code, scope string }
 
 var exceptionPattern = regexp.MustCompile(`^([A-Za-z]+)(?:=(.+))?$`)
 
-// ParseException reads CODE, CODE=NAMESPACE/NAME or CODE=PATH.
-func ParseException(text string) (Exception, error) {
+// ParseIgnoreRule reads CODE, CODE=NAMESPACE/NAME or CODE=PATH.
+func ParseIgnoreRule(text string) (IgnoreRule, error) {
 	parts := exceptionPattern.FindStringSubmatch(text)
 	if parts == nil {
-		return Exception{}, errors.New("must be CODE, CODE=NAMESPACE/NAME or CODE=PATH, as in NoEndpoints=shop/web")
+		return IgnoreRule{}, errors.New("must be CODE, CODE=NAMESPACE/NAME or CODE=PATH, as in NoEndpoints=shop/web")
 	}
-	return Exception{code: parts[1], scope: parts[2]}, nil
+	return IgnoreRule{code: parts[1], scope: parts[2]}, nil
 }
 
-func (e Exception) String() string { return strings.TrimSuffix(e.code+"="+e.scope, "=") }
+func (e IgnoreRule) String() string { return strings.TrimSuffix(e.code+"="+e.scope, "=") }
 
-func (e Exception) covers(f Entry) bool {
+func (e IgnoreRule) covers(f Entry) bool {
 	if !strings.EqualFold(e.code, string(f.Code)) {
 		return false
 	}
@@ -57,13 +57,13 @@ func (e Exception) covers(f Entry) bool {
 
 // Ignore moves the findings that the exceptions cover to Ignored. It records exceptions that cover no finding, because
 // they may be misspelled.
-func (r *Report) Ignore(exceptions []Exception) {
+func (r *Report) Ignore(exceptions []IgnoreRule) {
 	r.moveToIgnored(func(f Entry) bool {
-		return slices.ContainsFunc(exceptions, func(e Exception) bool { return e.covers(f) })
+		return slices.ContainsFunc(exceptions, func(e IgnoreRule) bool { return e.covers(f) })
 	})
 	for _, e := range exceptions {
 		if !slices.ContainsFunc(r.Ignored, e.covers) {
-			r.UnusedExceptions = append(r.UnusedExceptions, e.String())
+			r.UnusedIgnoreRules = append(r.UnusedIgnoreRules, e.String())
 		}
 	}
 }

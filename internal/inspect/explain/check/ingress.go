@@ -105,7 +105,7 @@ func (c ingressCheck) checkLiteralPath(i *model.Ingress, rule model.IngressRule,
 	ref := model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}
 	finding, _ := cause.DiagnoseLiteralPattern(ref, path.Path, path.Type)
 	if _, likelyNginx := c.Ingresses().IsNginxCompatible(i); finding.Text == "" || !likelyNginx ||
-		!i.Served || rule.Alias {
+		!i.Served || rule.IsAlias {
 		return
 	}
 

@@ -21,7 +21,7 @@ func (c *checker) reportPolicyOutage(object model.ObjectRef, field string, o pol
 
 	// A third-party policy that minato cannot evaluate may allow the connection, so list the outage as "not checked".
 	other, hasUnevaluated := c.policies.FindUnevaluatedPolicy(object.Namespace)
-	if hasUnevaluated && o.Code.Doc().ChangedBy&model.UnreadPolicies != 0 {
+	if hasUnevaluated && o.Code.Doc().DependsOnUnread&model.UnreadPolicies != 0 {
 		c.addUnchecked(fmt.Sprintf("%s: %s: %s may allow it", object, o.Text, other))
 		return
 	}

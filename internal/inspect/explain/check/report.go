@@ -102,15 +102,15 @@ type Report struct {
 
 	Calls []*Call `json:"calls,omitempty"`
 
-	Ignored          []Entry  `json:"ignored,omitempty"` // these do not affect the exit code
-	UnusedExceptions []string `json:"unusedIgnores,omitempty"`
+	Ignored           []Entry  `json:"ignored,omitempty"` // these do not affect the exit code
+	UnusedIgnoreRules []string `json:"unusedIgnores,omitempty"`
 
 	// The remaining fields are set only for manifests.
 	Roots []string `json:"roots,omitempty"`
-	// PartlyChecked counts the objects that depend on something missing from the files.
-	PartlyChecked int `json:"checkedInPart,omitempty"`
-	// NotRendered counts the charts, remote bases and other sources that were skipped.
-	NotRendered int `json:"notRendered,omitempty"`
+	// NumPartlyChecked counts the objects that depend on something missing from the files.
+	NumPartlyChecked int `json:"checkedInPart,omitempty"`
+	// NumNotRendered counts the charts, remote bases and other sources that were skipped.
+	NumNotRendered int `json:"notRendered,omitempty"`
 }
 
 // AllErrors returns r.Errors as entries. An error that is not about a manifest becomes an entry with only a Reason.
@@ -166,8 +166,8 @@ func (r *Report) Merge(other Report, root string) {
 	r.Ingresses += other.Ingresses
 	r.Gateways += other.Gateways
 	r.Routes += other.Routes
-	r.PartlyChecked += other.PartlyChecked
-	r.NotRendered += other.NotRendered
+	r.NumPartlyChecked += other.NumPartlyChecked
+	r.NumNotRendered += other.NumNotRendered
 }
 
 // mergeEntries appends added to entries, and sets the Roots of each new entry to roots. For a finding that entries
@@ -225,9 +225,9 @@ func (r Report) Count(severity Severity) (n int) {
 	return n
 }
 
-// DropRepeatedCalls removes the findings that a Call fails because NetworkPolicies block DNS, if another finding
+// DropDuplicateDNSFindings removes the findings that a Call fails because NetworkPolicies block DNS, if another finding
 // already says that DNS is blocked in that namespace.
-func (r *Report) DropRepeatedCalls() {
+func (r *Report) DropDuplicateDNSFindings() {
 	blocked := map[string]bool{} // by namespace
 	for _, f := range slices.Concat(r.Findings, r.Ignored) {
 		if f.Code == model.PolicyBlocksDNS && f.Call == nil {

@@ -48,7 +48,7 @@ func (c *serviceCheck) checkService(s *model.Service) {
 		c.addFinding(model.AddressConflict, Broken, "Service", s.Name, "spec.ports", conflict.String())
 	}
 
-	if c.LocalDNS && s.Name == c.DNSService { // each node answers DNS queries itself
+	if c.HasNodeLocalDNS && s.Name == c.DNSService { // each node answers DNS queries itself
 		return
 	}
 	if !c.checkHasBackends(s) {
@@ -161,7 +161,7 @@ func (c *serviceCheck) checkPort(s *model.Service, index int) {
 		c.addFinding(model.NoEndpoints, brokenOrDoubtful(!s.Headless), "Service", s.Name, field,
 			name+" has no ready endpoint",
 			r.Advice...)
-	case len(portCheck.SuspectPods) > 0 && !portCheck.FirstSuspect.WeakDoubt:
+	case len(portCheck.SuspectPods) > 0 && !portCheck.FirstSuspect.MayBeHealthCheckPort:
 		advice := []string{portCheck.Advice()}
 		if s.Headless {
 			advice = append(advice, "a headless Service does not translate ports, so clients must use the port of the pods")

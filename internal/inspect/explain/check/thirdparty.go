@@ -15,7 +15,7 @@ import (
 // checkTraefikRoutes checks Traefik's routes in a namespace, or in all namespaces if it is "".
 func (c *checker) checkTraefikRoutes(namespace string) {
 	if kinds := c.ThirdParty.UnreadRoutes; len(kinds) > 0 {
-		c.addUnchecked("Traefik's routes, because this account may not list " + explain.JoinFirst(kinds, ", "))
+		c.addUnchecked("Traefik's routes, because this account may not list " + explain.JoinFirstThree(kinds, ", "))
 	}
 
 	absent := len(c.ThirdParty.Routes) > 0 && c.Traefik().IsAbsent()
@@ -44,7 +44,7 @@ func (c *checker) checkTraefikRoute(r *facts.TraefikRoute) {
 		port, _ := c.Traefik().BackendPort(r, b)
 		switch {
 		// The port is unknown, or the backend gets no traffic.
-		case port == nil || b.Share == 0:
+		case port == nil || b.RequestFraction == 0:
 		case c.noBackendReasons[b.Service] != "" && !c.FromManifests: // in manifests, only the Service gets this
 			finding := model.BackendNotReady.Findingf("its backend is Service %s, and %s", b.Service,
 				c.noBackendReasons[b.Service])

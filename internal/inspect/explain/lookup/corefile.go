@@ -12,7 +12,7 @@ import (
 
 // failIfDNSDown fails the lookup if the cluster's DNS Service has no ready backend, and reports whether it did.
 func (l *lookup) failIfDNSDown() bool {
-	if l.LocalDNS || l.FromManifests || l.DNSService.Name == "" {
+	if l.HasNodeLocalDNS || l.FromManifests || l.DNSService.Name == "" {
 		return false
 	}
 

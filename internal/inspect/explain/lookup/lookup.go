@@ -59,9 +59,9 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 	if addrs, source := lookupHostsFile(l.World, l.from, l.to.Name); len(addrs) > 0 {
 		record.Steps = []explain.LookupStep{{Name: record.Name, Answer: explain.SummarizeAddrs(addrs)}}
 		record.Addrs = addrs
-		record.Chosen = l.PickAddr(l.from, addrs)
+		record.ChosenAddr = l.PickAddr(l.from, addrs)
 		record.AnsweredBy = "the hosts file (" + source + ")"
-		return record.Chosen, nil
+		return record.ChosenAddr, nil
 	}
 
 	res := resolverForOrigin(l.World, l.from)
@@ -116,7 +116,7 @@ func (l *lookup) searchClusterDNS(res resolver) (addr netip.Addr, headless *mode
 
 		record.Addrs = answer.Addrs
 		if len(answer.Addrs) > 0 {
-			record.Chosen = l.PickAddr(l.from, answer.Addrs)
+			record.ChosenAddr = l.PickAddr(l.from, answer.Addrs)
 			fromSearchPath := answer.CNAME == "" && answer.RewrittenName == "" && name != record.Name
 			if answer.NeedsUpstream && fromSearchPath {
 				l.warnIfSearchPathShadows(name)
@@ -124,7 +124,7 @@ func (l *lookup) searchClusterDNS(res resolver) (addr netip.Addr, headless *mode
 			if s != nil && s.Headless && answer.AnsweredBy == "" {
 				return addr, s
 			}
-			return record.Chosen, nil
+			return record.ChosenAddr, nil
 		}
 
 		// No address yet. Try the next search domain, unless the upstream servers were just asked for the client's original
@@ -153,13 +153,13 @@ func (l *lookup) warnIfSearchPathShadows(answered string) {
 	}
 
 	addrs, _ := l.queryUpstream(record.Name)
-	if len(addrs) == 0 || slices.Contains(addrs, record.Chosen) {
+	if len(addrs) == 0 || slices.Contains(addrs, record.ChosenAddr) {
 		return
 	}
 
 	searchDomain := strings.TrimPrefix(answered, record.Name+".")
 	finding := model.NameOutside.Findingf("the search path turns %s into %s, which has the address %s in place of %s",
-		record.Name, answered, record.Chosen, explain.SummarizeAddrs(addrs))
+		record.Name, answered, record.ChosenAddr, explain.SummarizeAddrs(addrs))
 	l.result.AddDoubt(finding.Fixf(
 		"remove %s from the search path of the pod or its node, set ndots to 1, or end the name with a dot", searchDomain))
 }
@@ -263,11 +263,11 @@ func (l *lookup) resolveWithoutClusterDNS(res resolver) netip.Addr {
 		record.Addrs, _ = l.queryUpstream(name)
 		if len(record.Addrs) > 0 {
 			record.Steps = []explain.LookupStep{{Name: name, Answer: explain.SummarizeAddrs(record.Addrs)}}
-			record.Chosen = l.PickAddr(l.from, record.Addrs)
+			record.ChosenAddr = l.PickAddr(l.from, record.Addrs)
 			if name != record.Name {
 				l.warnIfSearchPathShadows(name)
 			}
-			return record.Chosen
+			return record.ChosenAddr
 		}
 	}
 
@@ -320,7 +320,7 @@ func (l *lookup) failWithoutClusterDNS(res resolver) {
 		l.result.Code = model.DNSUnused
 	case l.skipsUpstream():
 		finding := model.Unchecked.Findingf("only the client's own DNS servers know whether %s exists", l.result.Lookup.Name)
-		l.result.RecordUnknown(finding.Fixf("ask the cluster with --context"))
+		l.result.RecordMissingFact(finding.Fixf("ask the cluster with --context"))
 	}
 }
 

@@ -57,7 +57,7 @@ func (sg suggester) explainFailure(steps []explain.LookupStep) (headless *model.
 		sg.result.Code = model.NameMissing
 	}
 
-	sg.result.Object = explain.ServiceRef(diagnosis.MissingService)
+	sg.result.ObjectAtFault = explain.ServiceRef(diagnosis.MissingService)
 	sg.result.Advice = append(sg.result.Advice, diagnosis.Advice...)
 
 	// No similar Service was found. The client may have used the name of a pod.
@@ -94,8 +94,8 @@ func (sg suggester) hasRequestedPort(s *model.Service) bool {
 func (sg suggester) recordMissingService(fqdn string) {
 	short, ok := strings.CutSuffix(fqdn, ".svc."+sg.domain)
 	labels := strings.Split(short, ".")
-	if n := len(labels); ok && n >= 2 && sg.result.Fails() && sg.result.Object.Name == "" {
-		sg.result.Object = explain.ServiceRef(model.ServiceName{Namespace: labels[n-1], Name: labels[n-2]})
+	if n := len(labels); ok && n >= 2 && sg.result.Fails() && sg.result.ObjectAtFault.Name == "" {
+		sg.result.ObjectAtFault = explain.ServiceRef(model.ServiceName{Namespace: labels[n-1], Name: labels[n-2]})
 	}
 }
 
@@ -135,7 +135,7 @@ func (sg suggester) suggestServices(namespace, intended string) {
 		sg.result.SetRootCause(model.Finding{Fix: fmt.Sprintf("did you mean Service %s/%s?", namespace, closest)})
 	} else if len(names) > 0 {
 		fix := fmt.Sprintf("create the Service, or use one that namespace %s has: %s", namespace,
-			explain.JoinFirst(names, ", "))
+			explain.JoinFirstThree(names, ", "))
 		sg.result.SetRootCause(model.Finding{Fix: fix})
 	}
 }

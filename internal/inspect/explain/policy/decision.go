@@ -70,8 +70,8 @@ func describePolicies(policies []model.NetworkPolicy) string {
 	case len(names) == 1:
 		return policies[0].Ref().String()
 	case slices.ContainsFunc(policies, func(p model.NetworkPolicy) bool { return p.Kind != "" }):
-		return "the policies " + explain.JoinFirst(names, ", ")
+		return "the policies " + explain.JoinFirstThree(names, ", ")
 	default:
-		return "NetworkPolicies " + explain.JoinFirst(names, ", ")
+		return "NetworkPolicies " + explain.JoinFirstThree(names, ", ")
 	}
 }

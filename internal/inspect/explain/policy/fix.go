@@ -37,14 +37,14 @@ func (fb *fixBuilder) addRules(f flow, eval evaluation) {
 			eval.direction, eval.direction.PeerField(), ciliumPeerYAML(peer, eval.direction), eval.port)
 	case eval.direction == netpol.Ingress:
 		views = fb.ingressViewsToAllow(f, eval)
-	case peer.AssumedRange == netpol.Public || (peer.Name != "" && !peer.Addrs.IsSingleIP()):
+	case peer.AssumedRange == netpol.Public || (peer.DNSName != "" && !peer.AddrRange.IsSingleIP()):
 		fb.declineFix("add an ipBlock for port %d with the addresses of %s, which are not known here", eval.port, peer.name)
 	}
 
 	for _, v := range views {
 		c := v.connection(f.protocol)
 		denied := netpol.Decide(eval.candidates, eval.direction, c)
-		pod, port := fb.proxyListeners().Lookup(netip.AddrPortFrom(c.To.Addrs.Addr(), c.Port), c.Protocol)
+		pod, port := fb.proxyListeners().Lookup(netip.AddrPortFrom(c.To.AddrRange.Addr(), c.Port), c.Protocol)
 		if pod != nil {
 			// The destination is the built-in proxy. Select it by labels, because node addresses change when nodes are added.
 			c.To = netpol.Endpoint{Pod: pod}
@@ -79,10 +79,10 @@ func ciliumPeerYAML(p flowPeer, d netpol.Direction) string {
 		return "Entities: [ingress]"
 	case entities.Node == netpol.Yes:
 		return "Entities: [host, remote-node]"
-	case p.Name != "" && d == netpol.Egress:
-		return "FQDNs: [{matchName: " + p.Name + "}]"
-	case p.Addrs.IsSingleIP():
-		return "CIDR: [" + p.Addrs.String() + "]"
+	case p.DNSName != "" && d == netpol.Egress:
+		return "FQDNs: [{matchName: " + p.DNSName + "}]"
+	case p.AddrRange.IsSingleIP():
+		return "CIDR: [" + p.AddrRange.String() + "]"
 	}
 	return "Entities: [world]"
 }
@@ -98,7 +98,7 @@ func (fb *fixBuilder) otherDeniedWorkloads(
 	}
 
 	for _, pod := range fb.workloadsIn(client.Namespace) {
-		v.from = fb.withAddress(fb.podPeer(&pod), v.to.Addrs.Addr().Is6())
+		v.from = fb.withAddress(fb.podPeer(&pod), v.to.AddrRange.Addr().Is6())
 		if pod.Workload() == client.Workload() {
 			continue
 		}
@@ -149,7 +149,7 @@ func (fb *fixBuilder) ingressViewsToAllow(f flow, eval evaluation) []engineView 
 	switch {
 	case from.Pod != nil && from.Pod.Namespace == "":
 		fb.declineFix("add a rule for the namespace and the labels of %s, which are not known here", from.name)
-	case from.Pod != nil || from.Addrs.IsSingleIP():
+	case from.Pod != nil || from.AddrRange.IsSingleIP():
 	case from.isAPIServer || from.isNode():
 		fb.declineFix("add an ipBlock for port %d with the addresses of %s, which are not known here", eval.port, from.name)
 	case fb.serviceNeedingLocalPolicy != "":
@@ -168,14 +168,14 @@ func localPolicyAdvice(service string) string {
 // findMasqueradingService returns a Service whose clients are masqueraded on their way to this pod and port, so that
 // they appear to come from a node. It returns nil if there is none.
 func (e *Evaluator) findMasqueradingService(to flowPeer, port uint16, protocol model.Protocol) *model.Service {
-	addr := netip.AddrPortFrom(to.Addrs.Addr(), port)
+	addr := netip.AddrPortFrom(to.AddrRange.Addr(), port)
 	if e.masqueradedPorts == nil {
 		e.masqueradedPorts = e.indexMasqueradedPorts()
 	}
 
 	for _, pod := range e.podsIn(to.Pod.Namespace) { // a rule for this pod also applies to pods with the same labels
 		s := e.masqueradedPorts[podPort{netip.AddrPortFrom(pod.AddrOfFamily(addr.Addr().Is6()), port), protocol}]
-		if s != nil && to.Pod.Labels.MaySelect(pod.Labels) {
+		if s != nil && to.Pod.Labels.GeneratedSelectorMatches(pod.Labels) {
 			return s
 		}
 	}
@@ -221,13 +221,13 @@ func (fb *fixBuilder) writeReport(r *explain.PolicyReport) (advice string) {
 
 	r.SuggestedYAML = fb.policyBuilder.YAML()
 	r.SuggestedPolicies = fb.policyBuilder.Policies()
-	r.NeedsLocalPolicy = fb.serviceNeedingLocalPolicy
+	r.ServiceNeedingLocalPolicy = fb.serviceNeedingLocalPolicy
 
 	switch {
-	case r.NeedsLocalPolicy != "" && r.SuggestedYAML != "":
-		return localPolicyAdvice(r.NeedsLocalPolicy) + ", and apply the YAML below"
-	case r.NeedsLocalPolicy != "":
-		return localPolicyAdvice(r.NeedsLocalPolicy)
+	case r.ServiceNeedingLocalPolicy != "" && r.SuggestedYAML != "":
+		return localPolicyAdvice(r.ServiceNeedingLocalPolicy) + ", and apply the YAML below"
+	case r.ServiceNeedingLocalPolicy != "":
+		return localPolicyAdvice(r.ServiceNeedingLocalPolicy)
 	case r.SuggestedYAML != "":
 		return "apply the YAML below"
 	}

@@ -35,18 +35,18 @@ func (p *policyCheck) newFlow(from flowPeer, r *explain.Result, backend explain.
 		protocol: protocol,
 	}
 	f.toAPIServer = r.Service == "default/kubernetes"
-	f.viaNodePort = r.Kind == model.NodePort.String()
+	f.viaNodePort = r.FrontendKind == model.NodePort.String()
 	// Manifests do not say where the API server runs, so it may have any address.
 	if p.FromManifests && f.toAPIServer {
-		f.to = flowPeer{Endpoint: netpol.Endpoint{Addrs: allAddresses(backend.Addr.Addr().Is6())}, name: "the API server"}
+		f.to = flowPeer{Endpoint: netpol.Endpoint{AddrRange: allAddresses(backend.Addr.Addr().Is6())}, name: "the API server"}
 	}
 
 	f.to.Entities.APIServer = netpol.FromBool(f.toAPIServer)
 	// Cilium's toFQDNs rules match by DNS name, so keep the name of an external host unless it is a CNAME.
 	if r.Lookup != nil && r.Lookup.CNAME == "" && r.Service == "" {
-		f.to.Name = r.Lookup.Name
+		f.to.DNSName = r.Lookup.Name
 	}
-	if r.Kind != "" && r.Kind != model.ClusterIP.String() {
+	if r.FrontendKind != "" && r.FrontendKind != model.ClusterIP.String() {
 		f.externalService = p.Snapshot.Service(explain.ParseObjectName(r.Service))
 	}
 
@@ -113,7 +113,7 @@ func (e *Evaluator) ingressViews(fl flow) (views []engineView) {
 		return e.builtinIngressViews(fl)
 	}
 
-	ipv6 := fl.to.Addrs.Addr().Is6()
+	ipv6 := fl.to.AddrRange.Addr().Is6()
 	add := func(from flowPeer, when string) {
 		views = append(views, engineView{from: from, to: fl.to, port: fl.port, condition: when})
 	}
@@ -123,13 +123,13 @@ func (e *Evaluator) ingressViews(fl flow) (views []engineView) {
 	addNode := func(from flowPeer) {
 		tunnel, network, ok := e.tunnelPeer(from.node, ipv6)
 		if ok && e.cluster.FlannelVXLAN[from.node] {
-			tunnel.name += fmt.Sprintf(" (its tunnel, %s)", tunnel.Addrs.Addr())
+			tunnel.name += fmt.Sprintf(" (its tunnel, %s)", tunnel.AddrRange.Addr())
 			add(tunnel, "")
 		} else {
 			add(from, "")
 			if ok {
 				add(tunnel, fmt.Sprintf("%s sends through a tunnel with an address of its own, such as %s's %s", from.node,
-					network, tunnel.Addrs.Addr()))
+					network, tunnel.AddrRange.Addr()))
 				views[1].fromTunnel = true
 			}
 		}
@@ -158,7 +158,7 @@ func (e *Evaluator) ingressViews(fl flow) (views []engineView) {
 		// An external client may also enter at another node, which then appears as the source.
 		n := e.cluster.Snapshot.NodeByName(fl.natNode)
 		if n != nil && fl.masqueraded && fl.from.node == "" && !fl.viaNodePort {
-			add(flowPeer{Endpoint: netpol.Endpoint{Addrs: hostPrefix(n.Addr(ipv6))}},
+			add(flowPeer{Endpoint: netpol.Endpoint{AddrRange: hostPrefix(n.Addr(ipv6))}},
 				"the connection enters at another node, which masquerades it")
 		}
 	}
@@ -256,7 +256,7 @@ func (ev *evaluation) addIPBlockDoubts(protocol model.Protocol) {
 	// Remove the peer's address from a copy of the connection. If the copy is denied, only an ipBlock allowed the peer.
 	c := ev.connection(protocol)
 	peer, end := ev.remotePeer(&c)
-	end.Addrs = netip.Prefix{}
+	end.AddrRange = netip.Prefix{}
 	end.AssumedRange = netpol.Anywhere
 
 	switch {
@@ -290,7 +290,7 @@ func (d *denial) diagnosis() model.Finding {
 
 	allowed := fmt.Sprintf("no rule allows any %s", eval.direction)
 	if len(rules) > 0 {
-		allowed = fmt.Sprintf("%s is allowed only %s", eval.direction, explain.JoinFirst(rules, ", or "))
+		allowed = fmt.Sprintf("%s is allowed only %s", eval.direction, explain.JoinFirstThree(rules, ", or "))
 	}
 
 	subject, _ := eval.direction.Endpoints(eval.connection(d.protocol))
@@ -400,7 +400,7 @@ func (f flow) findMistakes(eval evaluation) (hints []string, mistake model.Findi
 
 	from := eval.from.endpointSeenFrom(eval.to)
 	to := eval.to.endpointSeenFrom(eval.from)
-	originalTo := netpol.Endpoint{Addrs: hostPrefix(f.originalDest.Addr())}
+	originalTo := netpol.Endpoint{AddrRange: hostPrefix(f.originalDest.Addr())}
 	originalPort := f.originalDest.Port()
 	// The backend sees a node's address instead of the client's. If the policies would allow the client's own address,
 	// masquerading is the cause.

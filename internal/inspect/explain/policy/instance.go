@@ -20,7 +20,7 @@ func (e *Evaluator) virtualPod(s netpol.VirtualPod) *netpol.Pod {
 // builtinDNS returns the peer for the DNS server that is built into the nodes of `minato up`.
 func (e *Evaluator) builtinDNS(a netip.Addr) flowPeer {
 	return flowPeer{
-		Endpoint:        netpol.Endpoint{Pod: e.virtualPod(netpol.DNSPod()), Addrs: hostPrefix(a)},
+		Endpoint:        netpol.Endpoint{Pod: e.virtualPod(netpol.DNSPod()), AddrRange: hostPrefix(a)},
 		name:            "the cluster's DNS",
 		isBuiltinServer: true,
 	}
@@ -35,7 +35,7 @@ func (e *Evaluator) isBuiltinDNS(a netip.Addr) bool {
 // builtinProxy returns the peer for a node's built-in Ingress proxy, without an address. node is empty if unknown.
 func (e *Evaluator) builtinProxy(node string) flowPeer {
 	p := flowPeer{name: "the proxy" + model.PrefixIfNotEmpty(" of ", node), node: node, isBuiltinServer: true}
-	for i, s := range e.cluster.PolicyEngine.Proxy {
+	for i, s := range e.cluster.PolicyEngine.ProxyPods {
 		if i == 0 {
 			p.Pod = e.virtualPod(s)
 		} else {
@@ -57,7 +57,7 @@ func (e *Evaluator) builtinIngressViews(fl flow) []engineView {
 	v := engineView{from: fl.from, to: fl.to, port: fl.port}
 	switch {
 	case fl.masqueraded && fl.natNode != fl.to.node:
-		v.from = e.nodePeer(fl.natNode, fl.to.Addrs.Addr().Is6())
+		v.from = e.nodePeer(fl.natNode, fl.to.AddrRange.Addr().Is6())
 	case fl.from.isNode() && fl.from.node == fl.to.node:
 		return nil
 	}
@@ -93,13 +93,13 @@ func (ev evaluation) builtinServerLabelsHint() string {
 
 // countDeniedPackets returns the number of recently denied packets that match the evaluated connection.
 func (p *policyCheck) countDeniedPackets(eval evaluation, protocol model.Protocol) (n uint64) {
-	if p.Denials == nil || eval.Allowed == netpol.Yes {
+	if p.RecentPolicyDenials == nil || eval.Allowed == netpol.Yes {
 		return 0
 	}
 
 	for _, d := range p.kernelDenials() {
 		samePort := d.Protocol == protocol && d.To.Port() == eval.port
-		samePeers := eval.to.Addrs.Contains(d.To.Addr()) && eval.from.Addrs == hostPrefix(d.From)
+		samePeers := eval.to.AddrRange.Contains(d.To.Addr()) && eval.from.AddrRange == hostPrefix(d.From)
 		if d.Direction == eval.direction && samePort && samePeers {
 			n += d.Packets
 		}

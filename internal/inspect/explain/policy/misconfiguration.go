@@ -170,7 +170,7 @@ func (e *Evaluator) findBlockedDNS(namespace string) (mistakes []Misconfiguratio
 		// mayReach also stores its decision in eval, which the checks below read.
 		mayReach := func(server engineView) bool {
 			eval.engineView = server
-			eval.from = e.withAddress(e.podPeer(&pod), server.to.Addrs.Addr().Is6())
+			eval.from = e.withAddress(e.podPeer(&pod), server.to.AddrRange.Addr().Is6())
 			eval.Decision = netpol.Decide(eval.candidates, netpol.Egress, eval.connection(model.UDP))
 			// If DNS is blocked only by a missing namespace label, findWrongNamespaceLabels reports that.
 			return eval.Allowed != netpol.No || eval.diagnoseNamespaceLabel(model.UDP).Text != ""

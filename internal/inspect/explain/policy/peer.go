@@ -60,7 +60,7 @@ func NewEvaluator(cluster *cause.Cluster) *Evaluator {
 	e.podsByName = memoize(e.indexPodsByName)
 	e.namespaceLabels = memoize(e.loadNamespaceLabels)
 	e.proxyListeners = sync.OnceValue(func() netpol.ProxyListeners {
-		return netpol.NewProxyListeners(cmp.Or(cluster.PolicyEngine, new(netpol.EngineState)).Proxy,
+		return netpol.NewProxyListeners(cmp.Or(cluster.PolicyEngine, new(netpol.EngineState)).ProxyPods,
 			func(namespace string) map[string]string { return e.namespaceLabels(namespace).Known })
 	})
 	return e
@@ -76,7 +76,7 @@ func (e *Evaluator) loadPolicies(namespace string) []model.NetworkPolicy {
 	policies := slices.SortedFunc(slices.Values(e.cluster.Pods.NetworkPolicies(namespace)), byName)
 	engine := e.cluster.PolicyEngine
 	for i, p := range policies {
-		policies[i] = e.proxyListeners().Expand(p)
+		policies[i] = e.proxyListeners().AddListenerRules(p)
 		if engine != nil && slices.Contains(engine.FailClosedPolicies, p.Namespace+"/"+p.Name) {
 			policies[i] = netpol.FailClosed(p)
 		}
@@ -201,7 +201,7 @@ func (e *Evaluator) podPeerByName(name, node string) flowPeer {
 }
 
 func (e *Evaluator) nodePeerAt(name string, a netip.Addr) flowPeer {
-	return flowPeer{Endpoint: netpol.Endpoint{Addrs: e.addrPrefixOrAny(a, a.Is6())}, name: "node " + name, node: name}
+	return flowPeer{Endpoint: netpol.Endpoint{AddrRange: e.addrPrefixOrAny(a, a.Is6())}, name: "node " + name, node: name}
 }
 
 func (e *Evaluator) nodePeer(name string, ipv6 bool) flowPeer {
@@ -237,7 +237,7 @@ func (e *Evaluator) clientPeer(origin explain.Origin) (p flowPeer) {
 	switch {
 	case origin.Pod != nil:
 		return e.podPeer(origin.Pod)
-	case origin.APIServer:
+	case origin.IsAPIServer:
 		return flowPeer{name: origin.ClientName(), node: origin.Name, isAPIServer: true}
 	case e.isBuiltinProxy(origin):
 		return e.builtinProxy(origin.Node)
@@ -251,10 +251,10 @@ func (e *Evaluator) clientPeer(origin explain.Origin) (p flowPeer) {
 		p = e.unknownPodPeer("pod "+origin.Name, origin.Namespace, origin.Node)
 	default:
 		p = e.unknownPodPeer("any pod in namespace "+origin.Namespace, origin.Namespace, origin.Node)
-		p.isAnyPodInNamespace = origin.Assumed
+		p.isAnyPodInNamespace = origin.IsAnyPod
 	}
 
-	p.Addrs = hostPrefix(origin.Addr)
+	p.AddrRange = hostPrefix(origin.Addr)
 	return p
 }
 
@@ -265,20 +265,20 @@ func (e *Evaluator) withAddress(p flowPeer, ipv6 bool) flowPeer {
 	cidr, hasRange := e.podRange(p.node, ipv6)
 	switch {
 	case p.isBuiltinServer && hasRange:
-		p.Addrs = hostPrefix(netpol.ProxySourceAddr(cidr))
+		p.AddrRange = hostPrefix(netpol.ProxySourceAddr(cidr))
 	case p.pod != nil:
-		p.Addrs = e.addrPrefixOrAny(p.pod.AddrOfFamily(ipv6), ipv6)
+		p.AddrRange = e.addrPrefixOrAny(p.pod.AddrOfFamily(ipv6), ipv6)
 	case p.isNode() && n != nil:
-		p.Addrs = e.addrPrefixOrAny(n.Addr(ipv6), ipv6)
-	case p.Addrs.IsValid() && p.Addrs.Addr().Is6() == ipv6: // keep the address that p already has
+		p.AddrRange = e.addrPrefixOrAny(n.Addr(ipv6), ipv6)
+	case p.AddrRange.IsValid() && p.AddrRange.Addr().Is6() == ipv6: // keep the address that p already has
 	case p.Pod != nil && hasRange:
-		p.Addrs = cidr
+		p.AddrRange = cidr
 	default:
-		p.Addrs = allAddresses(ipv6)
+		p.AddrRange = allAddresses(ipv6)
 	}
 
 	if p.withoutHostNetwork != nil {
-		p.withoutHostNetwork.Addrs = p.Addrs
+		p.withoutHostNetwork.AddrRange = p.AddrRange
 	}
 	return p
 }
@@ -299,13 +299,13 @@ func (e *Evaluator) backendPeer(b explain.Backend) flowPeer {
 	} else if pod := e.findPodByAddr(addr, b.Node); pod != nil {
 		p = e.podPeer(pod)
 	} else {
-		p.Addrs = hostPrefix(addr)
+		p.AddrRange = hostPrefix(addr)
 		return p
 	}
 
-	p.Addrs = e.addrPrefixOrAny(addr, addr.Is6())
+	p.AddrRange = e.addrPrefixOrAny(addr, addr.Is6())
 	if p.withoutHostNetwork != nil {
-		p.withoutHostNetwork.Addrs = p.Addrs
+		p.withoutHostNetwork.AddrRange = p.AddrRange
 	}
 	return p
 }
@@ -331,9 +331,9 @@ func (e *Evaluator) findPodByAddr(a netip.Addr, node string) *model.Pod {
 // assumedDNSPeer returns the peer for DNS pods that cannot be read. It assumes the labels and ports that kubeadm uses.
 func (e *Evaluator) assumedDNSPeer() flowPeer {
 	p := e.unknownPodPeer("the DNS pods", model.DNSService.Namespace, "")
-	p.Pod.Labels = netpol.Labels{Known: netpol.DNSPod().Labels, Product: "dns"}
+	p.Pod.Labels = netpol.Labels{Known: netpol.DNSPod().Labels, AppNameHint: "dns"}
 	p.Pod.Ports = netpol.DNSPod().Ports
-	p.Addrs = allAddresses(false)
+	p.AddrRange = allAddresses(false)
 	return p
 }
 

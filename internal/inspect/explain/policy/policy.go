@@ -53,7 +53,7 @@ func Apply(e *Evaluator, r *explain.Result, to explain.Destination, services []*
 	p.fix.Evaluator = e
 	// Read the kernel's denials only when needed. p.Denials may be nil, so callers must check it first.
 	p.kernelDenials = sync.OnceValue(func() []netpol.Denial {
-		denials, _ := p.Denials()
+		denials, _ := p.RecentPolicyDenials()
 		return denials
 	})
 
@@ -75,7 +75,7 @@ func Apply(e *Evaluator, r *explain.Result, to explain.Destination, services []*
 	}
 
 	if p.PoliciesEnforced && r.Verdict == explain.Delivered {
-		r.RecordUnknown(p.possibleDenial)
+		r.RecordMissingFact(p.possibleDenial)
 	}
 
 	p.noteThirdPartyPolicies(reached)
@@ -118,7 +118,7 @@ func (p *policyCheck) evaluateDNSFlows(from flowPeer, protocol model.Protocol) (
 	}
 
 	// The DNS pods are unknown or do not exist. Use the built-in server of `minato up`, or assume kubeadm's CoreDNS pods.
-	if svc == nil || len(svc.ClusterIPs) == 0 || p.LocalDNS || p.FromManifests {
+	if svc == nil || len(svc.ClusterIPs) == 0 || p.HasNodeLocalDNS || p.FromManifests {
 		f := flow{from: p.withAddress(from, false), to: p.assumedDNSPeer(), port: 53, protocol: protocol}
 		if svc != nil && len(svc.ClusterIPs) > 0 && p.PolicyEngine != nil {
 			f.from = p.withAddress(from, svc.ClusterIPs[0].Is6())
@@ -163,7 +163,7 @@ func (p *policyCheck) checkConnection(client flowPeer) {
 		return []*denial{p.evaluateFlow(explain.StepConnection, p.newFlow(client, p.result, b, p.protocol))}
 	})
 
-	if !p.result.From.APIServer {
+	if !p.result.From.IsAPIServer {
 		return
 	}
 
@@ -182,9 +182,9 @@ func (p *policyCheck) checkConnection(client flowPeer) {
 
 // checkExternalName checks the flow to a name outside the cluster whose address was not resolved.
 func (p *policyCheck) checkExternalName(client flowPeer, lookup *explain.Lookup) {
-	to := flowPeer{name: lookup.ExternalName, Endpoint: netpol.Endpoint{Addrs: allAddresses(false)}}
+	to := flowPeer{name: lookup.ExternalName, Endpoint: netpol.Endpoint{AddrRange: allAddresses(false)}}
 	if lookup.ExternalName == lookup.Name { // for a CNAME, it is unclear which name a toFQDNs rule must match
-		to.Name = lookup.Name
+		to.DNSName = lookup.Name
 	}
 	if !explain.IsLocalName(lookup.ExternalName) {
 		to.AssumedRange = netpol.Public
@@ -350,7 +350,7 @@ func (p *policyCheck) finishReport() {
 		return
 	}
 
-	hasFixAdvice := p.report.SuggestedYAML != "" || p.report.NeedsLocalPolicy != "" || p.report.NoFixReason != ""
+	hasFixAdvice := p.report.SuggestedYAML != "" || p.report.ServiceNeedingLocalPolicy != "" || p.report.NoFixReason != ""
 	if !hasFixAdvice && slices.ContainsFunc(p.report.Decisions, explain.PolicyDecision.IsUnknown) {
 		p.result.Notef("%sthey may block this connection", p.ifEnforcedPrefix())
 	}
@@ -395,7 +395,7 @@ func (p *policyCheck) addFixAdvice(advice string) {
 	case d == nil || advice == "" || (d.mistake.Fix != "" && p.report.NoFixReason != ""):
 	case d.mistake.Fix != "":
 		p.result.Fix += ", or " + advice
-	case p.report.NoFixReason+p.report.NeedsLocalPolicy != "":
+	case p.report.NoFixReason+p.report.ServiceNeedingLocalPolicy != "":
 		p.result.Fix = advice
 	default:
 		p.result.Fix += ", for example with the YAML below"
@@ -406,7 +406,7 @@ func (p *policyCheck) addFixAdvice(advice string) {
 func (p *policyCheck) describeMissingInput(d explain.PolicyDecision) string {
 	from := p.result.From
 	switch {
-	case d.Step != explain.StepProxy && from.Assumed:
+	case d.Step != explain.StepProxy && from.IsAnyPod:
 		return fmt.Sprintf("the result depends on the client pod; name one with --from pod/%s/NAME", from.Namespace)
 	case d.Step != explain.StepProxy && from.Kind == explain.FromLAN && !from.Addr.IsValid():
 		return "the result depends on the client's address; give it with --from ADDRESS"

@@ -53,7 +53,7 @@ func (e *Evaluator) ServicePort(s *model.Service, port model.Port) ServicePort {
 		}
 
 		v := engineView{to: e.podPeerByName(b.Pod, b.NodeName), port: b.Addr.Port()}
-		v.to.Addrs = hostPrefix(b.Addr.Addr())
+		v.to.AddrRange = hostPrefix(b.Addr.Addr())
 		if v.to.Pod == nil || len(p.admitsAnyClient(v, v.port).Policies) == 0 {
 			return p
 		}
@@ -91,7 +91,7 @@ func (p ServicePort) reasonIfClientDenied(client flowPeer) (because string) {
 // decideIngress decides whether a client may reach a backend. Policy engines may see different source addresses, so the
 // client counts as denied only if all of these are denied.
 func (p ServicePort) decideIngress(client flowPeer, v engineView) netpol.Decision {
-	views := p.ingressViews(flow{from: p.withAddress(client, v.to.Addrs.Addr().Is6()), to: v.to, port: v.port})
+	views := p.ingressViews(flow{from: p.withAddress(client, v.to.AddrRange.Addr().Is6()), to: v.to, port: v.port})
 	d := netpol.Decision{Allowed: netpol.Yes}
 	for _, v := range views {
 		d = netpol.Decide(p.candidatePolicies(v.to.Pod), netpol.Ingress, v.connection(p.port.Protocol))
@@ -180,7 +180,7 @@ func (p ServicePort) DeniesExistingPods() Outage {
 	return newOutage(model.PolicyPeerMissing, outageLikely,
 		fmt.Sprintf("no existing pod may connect to port %d of its pods: %s allows "+
 			"ingress only %s", v.port, describePolicies(policies),
-			explain.JoinFirst(netpol.DescribeRules(policies[0], netpol.Ingress), ", or ")),
+			explain.JoinFirstThree(netpol.DescribeRules(policies[0], netpol.Ingress), ", or ")),
 		"compare that podSelector with the labels of the clients; those in another namespace need "+p.namespaceSelectorHint())
 }
 
@@ -230,7 +230,7 @@ func (p ServicePort) DeniesAPIServer() Outage {
 		for i, origin := range p.cluster.APIServerOrigins() {
 			if because := p.reasonIfClientDenied(p.clientPeer(origin)); because != "" {
 				// The outage is certain only for the most likely origin, and for a webhook that is not optional.
-				return newOutage(model.PolicyBlocksWebhook, i == 0 && !hook.Optional,
+				return newOutage(model.PolicyBlocksWebhook, i == 0 && !hook.IgnoresFailure,
 					fmt.Sprintf("%s may not connect to the webhook %s at port %d of its pods%s", p.clientPeer(origin).name, hook.Name,
 						p.targetPort(), because),
 					p.fixForWrongPort("allow the API server's address with an ipBlock, since no selector matches it; see "+

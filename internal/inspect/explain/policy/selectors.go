@@ -148,11 +148,11 @@ func (ev evaluation) diagnoseMisspelledPeer(protocol model.Protocol) model.Findi
 				case peer.Pod != nil && findMisspelledLabel(wanted.Pods, peer.Pod.Labels.Known) != "":
 					return model.PolicyMismatch.Findingf("a rule of %s asks for %s, but %s has %s", p.Ref(), wanted.Pods, remote.name,
 						findMisspelledLabel(wanted.Pods, peer.Pod.Labels.Known))
-				case peer.Name == "" || wanted.FQDN == "":
-				case netpol.MatchFQDN(wanted.FQDN, peer.Name) == netpol.Yes && !netpol.ProxiesDNS(ev.candidates, c.From):
+				case peer.DNSName == "" || wanted.FQDN == "":
+				case netpol.MatchFQDN(wanted.FQDN, peer.DNSName) == netpol.Yes && !netpol.ProxiesDNS(ev.candidates, c.From):
 					return model.PolicyMismatch.Findingf("%s has toFQDNs, but no rule lets Cilium see the DNS queries", p.Ref()).
 						Fixf("add `rules: {dns: [{matchPattern: \"*\"}]}` to the rule for port 53")
-				case typo.IsSimilar(wanted.FQDN, peer.Name):
+				case typo.IsSimilar(wanted.FQDN, peer.DNSName):
 					return model.PolicyMismatch.Findingf("a rule of %s allows the similar name %s", p.Ref(), wanted.FQDN)
 				}
 			}

@@ -85,7 +85,7 @@ func (p flowPeer) endpointSeenFrom(other flowPeer) netpol.Endpoint {
 	case p.Pod != nil:
 		// A pod without a known namespace stands for an unidentified proxy, which may be Cilium's ingress.
 		entities.Ingress = min(unknown, netpol.FromBool(p.Pod.Namespace == ""))
-	case p.isNode() && p.Addrs.IsSingleIP() && other.node != "":
+	case p.isNode() && p.AddrRange.IsSingleIP() && other.node != "":
 		entities.Node = netpol.Yes
 		entities.Host = netpol.FromBool(p.node == other.node)
 		entities.RemoteNode = netpol.FromBool(p.node != other.node)
@@ -136,7 +136,7 @@ func (p *policyCheck) noteThirdPartyPolicies(reached bool) {
 	if !p.IsInstance && p.PoliciesEnforced && len(kinds) > 0 && (reached || p.earlierStepDenied) {
 		p.result.NotChecked.Add(model.UncheckedPolicy.Findingf(
 			"other policy APIs, which can allow or block the connection: %s", strings.Join(kinds, ", ")))
-		p.result.RecordUnknown(model.UncheckedPolicy.Findingf(
+		p.result.RecordMissingFact(model.UncheckedPolicy.Findingf(
 			"this account may not list %s, which can allow or block the connection",
 			kinds[0]).Fixf("use an account that may, or try --probe"))
 	}

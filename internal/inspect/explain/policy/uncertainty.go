@@ -33,7 +33,7 @@ func (p *policyCheck) recordPossibleDenial(step string, eval evaluation, protoco
 			eval.overridingPolicy, traffic)
 	case eval.Allowed != netpol.Unknown:
 		p.noteAssumedAddressRange(eval, protocol)
-	case step != explain.StepProxy && from.Assumed:
+	case step != explain.StepProxy && from.IsAnyPod:
 		fix := fmt.Sprintf("name the client with --from pod/%s/NAME", from.Namespace)
 		p.setPossibleDenial(fix, "%s may block some clients", describePolicies(eval.Policies))
 	case step != explain.StepProxy && from.Kind == explain.FromLAN && !from.Addr.IsValid():
@@ -96,7 +96,7 @@ func (p *policyCheck) checkDenialCertainty(d *denial) {
 
 	isFinal := func(eval evaluation) bool { return eval.overridingPolicy.Name == "" }
 	if !slices.ContainsFunc(d.evaluations, isFinal) {
-		p.result.RecordUnknown(model.UncheckedPolicy.Findingf(
+		p.result.RecordMissingFact(model.UncheckedPolicy.Findingf(
 			"%s may allow the connection, by a rule that minato does not evaluate",
 			d.evaluations[0].overridingPolicy).Fixf("%s", p.probeAdvice()))
 	}
@@ -112,7 +112,7 @@ func (p *policyCheck) noteAssumedAddressRange(eval evaluation, protocol model.Pr
 	_, peer := eval.remotePeer(&c)
 	note := map[netpol.AddrClass]string{
 		netpol.Private: "assuming that pods have private addresses, in 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16",
-		netpol.Public:  "assuming that " + peer.Name + " has a public address",
+		netpol.Public:  "assuming that " + peer.DNSName + " has a public address",
 	}[peer.AssumedRange]
 
 	// Decide again without the guess. Changing peer changes c.

@@ -66,7 +66,7 @@ func WriteGitHub(w io.Writer, r check.Report) error {
 // what was not checked.
 func summaryAndUncheckedLines(r check.Report) []string {
 	lines := []string{"checked " + strings.Join(summaryLines(r), "; ")}
-	if len(r.UnusedExceptions) > 0 {
+	if len(r.UnusedIgnoreRules) > 0 {
 		lines = append(lines, formatUnusedExceptions(r))
 	}
 	for _, text := range plural.CollapseSimilar(r.NotChecked) {

@@ -29,7 +29,7 @@ func (cp compactPrinter) printSteps() {
 	cp.printService()
 	cp.printBGPSummary()
 	reachesProxy := isProxied(r) && len(r.Backends) > 0
-	if r.Policy == model.Local.String() && !reachesProxy {
+	if r.TrafficPolicy == model.Local.String() && !reachesProxy {
 		cp.printTrafficPolicy(r)
 	}
 
@@ -97,7 +97,7 @@ func (cp compactPrinter) printService() {
 	}
 
 	at := model.PrefixIfNotEmpty(" at ", to)
-	cp.AddFirstFit("service", r.Service+model.PrefixIfNotEmpty(", its ", r.Kind)+at, r.Service+at)
+	cp.AddFirstFit("service", r.Service+model.PrefixIfNotEmpty(", its ", r.FrontendKind)+at, r.Service+at)
 }
 
 // printBGPSummary prints the nodes that advertise the address by BGP. One line is enough unless a session is down or a
@@ -110,12 +110,13 @@ func (cp compactPrinter) printBGPSummary() {
 
 	isUnhealthy := func(e explain.EntryNode) bool { return e.Draining || e.HasSession(explain.SessionDown) }
 	switch {
-	case len(b.Entries) == 0 || slices.ContainsFunc(b.Entries, isUnhealthy):
+	case len(b.EntryNodes) == 0 || slices.ContainsFunc(b.EntryNodes, isUnhealthy):
 		cp.printBGPRouting(&cp.result)
-	case len(b.Entries) == 1 && !b.OnLAN:
-		cp.Add("bgp", formatEntryNode(b.Entries[0]))
+	case len(b.EntryNodes) == 1 && !b.OnLAN:
+		cp.Add("bgp", formatEntryNode(b.EntryNodes[0]))
 	default:
-		cp.addf("bgp", "advertised by %s; the lines below are for %s", plural.Count(len(b.Entries), "node"), cp.result.Node)
+		cp.addf("bgp", "advertised by %s; the lines below are for %s", plural.Count(len(b.EntryNodes), "node"),
+			cp.result.Node)
 	}
 }
 
@@ -267,7 +268,7 @@ func (cp compactPrinter) printPolicies() {
 		if d.Verdict != explain.PolicyAllowed {
 			notAllowed.Decisions = append(notAllowed.Decisions, d)
 		} else if d.Step != explain.StepDNS {
-			allowing = append(allowing, d.Direction+" allowed by "+explain.JoinFirst(d.Policies, ", "))
+			allowing = append(allowing, d.Direction+" allowed by "+explain.JoinFirstThree(d.Policies, ", "))
 		}
 	}
 
@@ -318,7 +319,7 @@ func (cp compactPrinter) printProbeSummary() {
 		remaining = remaining[runLength:]
 	}
 
-	differs := func(s explain.ProbeStep) bool { return s.Differs }
+	differs := func(s explain.ProbeStep) bool { return s.ContradictsPrediction }
 	if mayFail(cp.result) || len(lines) == 0 || slices.ContainsFunc(probe.Steps, differs) {
 		cp.addLines("probe", append([]string{"from " + probe.From}, lines...))
 	} else {

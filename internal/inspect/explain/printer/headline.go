@@ -29,7 +29,7 @@ func mayFail(r explain.Result) bool { return r.Verdict != explain.Delivered || r
 func newHeader(r explain.Result, l layout.Layout) header {
 	h := header{verdict: r.Headline(), cause: r.Cause, fix: r.Fix}
 	// For an unknown verdict, drop the cause and the fix if they only repeat other header lines.
-	if unknown := r.Unknown; unknown.Text != "" {
+	if unknown := r.MissingFact; unknown.Text != "" {
 		h.howToFindOut = unknown.Fix
 		h.calculatedVerdict = r.CalculatedHeadline()
 		if h.cause == unknown.Text || h.cause == r.Reason {

@@ -36,21 +36,23 @@ func pods(n int) (all []explain.Backend) {
 
 func healthy() explain.Result {
 	addr := netip.MustParseAddrPort("10.96.0.20:80")
-	return explain.Result{Verdict: explain.Delivered, Protocol: "tcp", Addr: addr, Service: "shop/web", Kind: "ClusterIP",
+	return explain.Result{Verdict: explain.Delivered, Protocol: "tcp", Addr: addr,
+		Service: "shop/web", FrontendKind: "ClusterIP",
 		From: explain.Origin{Kind: explain.FromPod, Name: "shop/cart", Node: "node1"},
 		Lookup: &explain.Lookup{Name: "web.shop", Resolver: "search shop.svc.cluster.local svc.cluster.local",
 			Addrs: []netip.Addr{addr.Addr()}, Steps: []explain.LookupStep{
 				{Name: "web.shop.shop.svc.cluster.local", Answer: "NXDOMAIN: there is no Service shop/shop"},
 				{Name: "web.shop.svc.cluster.local", Answer: "10.96.0.20"}}},
-		Node: "node1", Scope: "inside", Policy: "Cluster", Backends: pods(2), Counters: &explain.Counters{Forwarded: 7}}
+		Node: "node1", Scope: "inside", TrafficPolicy: "Cluster", Backends: pods(2),
+		Counters: &explain.Counters{Forwarded: 7}}
 }
 
 func probed(outcome string, differs bool) *explain.Probe {
 	return &explain.Probe{From: "the network namespace of pod shop/cart", Steps: []explain.ProbeStep{
 		{Step: "name", Target: "web.shop", Outcome: "resolved", Detail: "10.96.0.20"},
-		{Step: "address", Target: "10.96.0.20:80", Outcome: outcome, Differs: differs},
-		{Step: "backend", Target: "10.244.1.5:8080", Outcome: outcome, Differs: differs},
-		{Step: "backend", Target: "10.244.2.5:8080", Outcome: outcome, Differs: differs}}}
+		{Step: "address", Target: "10.96.0.20:80", Outcome: outcome, ContradictsPrediction: differs},
+		{Step: "backend", Target: "10.244.1.5:8080", Outcome: outcome, ContradictsPrediction: differs},
+		{Step: "backend", Target: "10.244.2.5:8080", Outcome: outcome, ContradictsPrediction: differs}}}
 }
 
 func decision(direction, verdict string) explain.PolicyDecision {
@@ -103,7 +105,7 @@ var scenes = map[string]func(r *explain.Result){
 			Advice: []string{"did you mean web?"}}
 	},
 	"gateway": func(r *explain.Result) {
-		r.Policy, r.Service, r.Kind = "Local", "shop/edge", "LoadBalancer"
+		r.TrafficPolicy, r.Service, r.FrontendKind = "Local", "shop/edge", "LoadBalancer"
 		r.Backends = []explain.Backend{{Addr: netip.MustParseAddrPort("172.30.0.11:28000"), Node: "node1", Probability: 1,
 			Source: "10.244.1.9", SourceReason: explain.SourceUnchanged, Verdict: explain.Delivered}}
 		r.Excluded = []explain.ExcludedBackend{{Addr: netip.MustParseAddrPort("172.30.0.12:28000"),

@@ -51,7 +51,7 @@ func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 		}
 	}
 
-	if len(r.UnusedExceptions) > 0 {
+	if len(r.UnusedIgnoreRules) > 0 {
 		p.Add("note", formatUnusedExceptions(r))
 	}
 
@@ -79,7 +79,7 @@ func formatEntry(f check.Entry) string {
 }
 
 func formatUnusedExceptions(r check.Report) string {
-	return "no finding matches --ignore " + strings.Join(r.UnusedExceptions, ",")
+	return "no finding matches --ignore " + strings.Join(r.UnusedIgnoreRules, ",")
 }
 
 // summaryLines returns the lines that count the checked objects, the findings, and the sources that were not fully
@@ -105,11 +105,12 @@ func summaryLines(r check.Report) []string {
 		lines = append(lines, "in "+plural.Count(len(r.Roots), "root")+": "+plural.List(r.Roots, 3))
 	}
 
-	if r.PartlyChecked > 0 {
-		lines = append(lines, fmt.Sprint("only in part: ", r.PartlyChecked, " of these objects"))
+	if r.NumPartlyChecked > 0 {
+		lines = append(lines, fmt.Sprint("only in part: ", r.NumPartlyChecked, " of these objects"))
 	}
-	if r.NotRendered > 0 {
-		lines = append(lines, fmt.Sprint("not rendered: ", r.NotRendered, " of the charts, remote bases and other sources"))
+	if r.NumNotRendered > 0 {
+		lines = append(lines,
+			fmt.Sprint("not rendered: ", r.NumNotRendered, " of the charts, remote bases and other sources"))
 	}
 	return lines
 }

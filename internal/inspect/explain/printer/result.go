@@ -72,7 +72,7 @@ func isProxied(r explain.Result) bool {
 }
 
 func (p printer) printTrafficPolicy(r explain.Result) {
-	if r.Policy == "" {
+	if r.TrafficPolicy == "" {
 		return
 	}
 
@@ -80,7 +80,7 @@ func (p printer) printTrafficPolicy(r explain.Result) {
 	if r.Scope == model.Inside.String() {
 		verb = "starts on"
 	}
-	p.addf("policy", "%s (connection %s %s)", r.Policy, verb, r.Node)
+	p.addf("policy", "%s (connection %s %s)", r.TrafficPolicy, verb, r.Node)
 }
 
 // printDSR prints the nodes that share the connections with direct server return, or why DSR is not used.
@@ -111,7 +111,7 @@ func formatProbeStep(s explain.ProbeStep) string {
 
 func formatProbeOutcome(s explain.ProbeStep) string {
 	text := s.Outcome + model.PrefixIfNotEmpty(", ", s.Detail)
-	if s.Differs {
+	if s.ContradictsPrediction {
 		text += " (differs from the calculation)"
 	}
 	return text
@@ -137,7 +137,7 @@ func (p printer) printBGPRouting(r *explain.Result) {
 		lines = []string{fmt.Sprintf("the router chooses among %d nodes; the lines below are for %s", n, r.Node)}
 	}
 
-	for _, e := range r.BGP.Entries {
+	for _, e := range r.BGP.EntryNodes {
 		lines = append(lines, formatEntryNode(e))
 	}
 
@@ -269,8 +269,8 @@ func (p printer) printRequest(req *explain.Request, g *explain.GatewayPath) {
 }
 
 func formatService(r explain.Result) string {
-	if r.Kind == "" {
+	if r.FrontendKind == "" {
 		return r.Service
 	}
-	return r.Service + ", its " + r.Kind + model.PrefixIfNotEmpty(", port ", r.Port)
+	return r.Service + ", its " + r.FrontendKind + model.PrefixIfNotEmpty(", port ", r.PortName)
 }

@@ -47,7 +47,7 @@ func (ps parser) parseOrigin(q explain.Query) (explain.Origin, error) {
 // anyPodOrigin returns an origin that represents an arbitrary pod of a namespace, on the default node.
 func (ps parser) anyPodOrigin(namespace string) (explain.Origin, error) {
 	if n := ps.DefaultNode(); n != nil {
-		return explain.Origin{Kind: explain.FromPod, Node: n.Name, Assumed: true, Namespace: namespace}, nil
+		return explain.Origin{Kind: explain.FromPod, Node: n.Name, IsAnyPod: true, Namespace: namespace}, nil
 	}
 	return explain.Origin{}, explain.InvalidQueryf(
 		"there is no node yet, so no pod can be the source; wait until `kubectl get nodes` shows one")

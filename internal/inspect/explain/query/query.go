@@ -27,7 +27,7 @@ func Parse(c *cause.Cluster, q explain.Query) (from explain.Origin, to explain.D
 	from, err = ps.parseOrigin(q)
 
 	// The API server resolves NAME.NAMESPACE.svc itself, without DNS.
-	if labels := strings.Split(to.Name, "."); from.APIServer && len(labels) > 2 && labels[2] == "svc" {
+	if labels := strings.Split(to.Name, "."); from.IsAPIServer && len(labels) > 2 && labels[2] == "svc" {
 		to.Service = model.ServiceName{Namespace: labels[1], Name: labels[0]}
 	}
 	return from, to, err

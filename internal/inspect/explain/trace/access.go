@@ -48,7 +48,7 @@ func (t *trace) sourcesAtProxy() (sources []clientSource) {
 		return []clientSource{{}}
 	}
 	// The query names no client pod, so the source may be any address in the pod CIDR of node n.
-	if n != nil && t.from.Assumed && (!t.APIOnly || t.LocalDNS) {
+	if n != nil && t.from.IsAnyPod && (!t.APIOnly || t.HasNodeLocalDNS) {
 		for _, cidr := range n.PodCIDRs {
 			if cidr.Addr().Is6() == ipv6 {
 				unchanged.Prefix = cidr
@@ -135,7 +135,7 @@ func (t *trace) checkAccess(rule *table.Rule) {
 	t.sourceRangeDenial = finding
 
 	// Behind a load balancer that explain cannot see, the proxy may get a different client address.
-	trusted := cmp.Or(rule.Controller, new(model.ProxyConfig)).TrustedProxies
+	trusted := cmp.Or(rule.ProxyConfig, new(model.ProxyConfig)).TrustedProxies
 	hasBalancerHost := t.controllerService != nil && len(t.controllerService.LoadBalancerHosts) > 0
 	sourceUncertain := t.APIOnly && denied[0].reason != explain.SourceUnchanged && (trusted.UseRealIP || hasBalancerHost)
 	if len(denied) < len(sources) || trusted.ProxyProtocol || sourceUncertain {

@@ -40,7 +40,7 @@ func (t *trace) bgpEntryNode(
 	switch {
 	case why != "":
 		t.result.Drop(model.AddressUnreachable, "%s", why)
-		if len(routing.Entries) > 0 && slices.ContainsFunc(t.Snapshot.LoadBalancing.Peers, restartsGracefully) {
+		if len(routing.EntryNodes) > 0 && slices.ContainsFunc(t.Snapshot.LoadBalancing.Peers, restartsGracefully) {
 			t.result.Uncheckedf("whether a router still keeps the routes, as it does for a while with graceful restart")
 		}
 		return nil, true
@@ -89,7 +89,8 @@ func (t *trace) checkRouterPath(addr netip.Addr, entry explain.EntryNode) {
 	}
 
 	// No minato agent is known, so assume MetalLB. It skips nodes with the label exclude-from-external-load-balancers.
-	if t.APIOnly && !t.LocalDNS && !t.Snapshot.AgentsKnown() && t.Snapshot.NodeByName(entry.Node).NoLoadBalancers {
+	if t.APIOnly && !t.HasNodeLocalDNS && !t.Snapshot.AgentsKnown() &&
+		t.Snapshot.NodeByName(entry.Node).ExcludedFromLoadBalancers {
 		t.result.AddDoubt(model.AddressUnreachable.Findingf("all nodes have the %s, so MetalLB does not advertise %s",
 			announce.ExcludedByLabel, addr).
 			Fixf("remove the label from a node, or start MetalLB's speaker with --ignore-exclude-lb"))

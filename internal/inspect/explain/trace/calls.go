@@ -17,7 +17,7 @@ type Tracer struct {
 // NewTracer returns a Tracer for w, whose Pods must be set.
 func NewTracer(w explain.World) Tracer {
 	w.ResolveUpstream = nil
-	w.Denials = nil
+	w.RecentPolicyDenials = nil
 	c := cause.New(w)
 	c.BulkMode = true
 	return Tracer{Cluster: c, evaluator: policy.NewEvaluator(c)}

@@ -98,7 +98,7 @@ func (c client) masqueradesHairpin(checkFirst *model.Service, n *model.Node, add
 	hasHairpinIP := func(s *model.Service) bool {
 		for b := range s.AllBackends() {
 			if b.Addr.Addr() == addr {
-				p := nftables.PlanService(s, n, c.cluster.LocalDNS && s.Name == c.cluster.DNSService)
+				p := nftables.PlanService(s, n, c.cluster.HasNodeLocalDNS && s.Name == c.cluster.DNSService)
 				return p != nil && slices.Contains(p.HairpinIPs, addr)
 			}
 		}

@@ -87,7 +87,7 @@ func (t *trace) checkController(rule *table.Rule) bool {
 
 	var proxySvc *model.Service
 	for s := range t.Snapshot.Services() {
-		if t.Ingresses().IsControllerService(s, ing) && (proxySvc == nil || cause.SharesAddress(s, ing)) {
+		if t.Ingresses().IsControllerService(s, ing) && (proxySvc == nil || cause.IngressHasServiceAddress(s, ing)) {
 			proxySvc = s
 		}
 	}
@@ -241,7 +241,7 @@ func (t *trace) checkIngressAddress(ing *model.Ingress, proxySvc *model.Service)
 		return
 	}
 
-	if cause.SharesAddress(proxySvc, ing) && !cause.SharesAddress(t.reachedProxyService, ing) {
+	if cause.IngressHasServiceAddress(proxySvc, ing) && !cause.IngressHasServiceAddress(t.reachedProxyService, ing) {
 		t.result.AddDoubtWithoutAdvice(
 			model.ClassUnserved.Findingf("Ingress %s has the address of Service %s, so its class is probably "+
 				"not served behind Service %s", ing.Name, proxySvc.Name, t.reachedProxyService.Name).

@@ -17,8 +17,8 @@ import (
 // connection and selects the backends. If these are Gateway or Ingress proxies, it follows the request further.
 func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 	t.result.Service = svc.Name.String()
-	t.result.Kind = frontend.Kind.String()
-	t.result.Port = frontend.PortName
+	t.result.FrontendKind = frontend.Kind.String()
+	t.result.PortName = frontend.PortName
 	t.endpoints = t.ServiceEndpoints(svc, t.result)
 	t.addBackendRefEndpoints(svc, frontend)
 	t.notePendingAddress(svc)
@@ -35,7 +35,7 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 	}
 
 	// With node-local DNS, the first node that the query reaches answers it.
-	if t.LocalDNS && svc.Name == t.DNSService && (t.from.Node != "" || t.from.entryNode != nil) {
+	if t.HasNodeLocalDNS && svc.Name == t.DNSService && (t.from.Node != "" || t.from.entryNode != nil) {
 		t.result.Node = t.from.Node
 		if t.result.Node == "" {
 			t.result.Node = t.from.entryNode.Name
@@ -107,7 +107,7 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 // dataplane does.
 func (t *trace) selectBackends(svc *model.Service, frontend model.Frontend, n *model.Node, scope model.Scope) {
 	sel := model.Select(svc, frontend, n, scope)
-	t.result.Policy = sel.Policy.String()
+	t.result.TrafficPolicy = sel.Policy.String()
 	if t.BulkMode {
 		sel.Backends = sampleBackends(sel.Backends)
 		sel.Excluded = nil
@@ -146,7 +146,7 @@ func (t *trace) selectBackends(svc *model.Service, frontend model.Frontend, n *m
 		}
 	}
 
-	if sel.Fallback {
+	if sel.UsesTerminating {
 		t.result.Notef("no backend is ready, so terminating backends that still serve are used")
 	}
 	if svc.HasShares(frontend.PortName) {

@@ -41,7 +41,7 @@ func (t *trace) queryDSR(svc *model.Service, f model.Frontend, node *model.Node)
 // only its local backends, as with externalTrafficPolicy: Local.
 func (t *trace) followDSRShares(svc *model.Service, f model.Frontend) {
 	r := t.result
-	r.Policy = model.Local.String()
+	r.TrafficPolicy = model.Local.String()
 	r.Verdict = explain.Delivered
 	r.Counters = &explain.Counters{}
 	t.kernelQueried = true
@@ -135,8 +135,8 @@ func (t *trace) addDSRExclusions(svc *model.Service, f model.Frontend) {
 // adds a note, because advice would be shown as the fix if --probe finds a failure later.
 func (t *trace) suggestDSR() {
 	r := t.result
-	fromLANToBalancer := r.From.Kind == explain.FromLAN && r.Kind == model.LoadBalancer.String()
-	announcedByMinato := !t.APIOnly || (t.AgentsAnnounce && t.kernelQueried)
+	fromLANToBalancer := r.From.Kind == explain.FromLAN && r.FrontendKind == model.LoadBalancer.String()
+	announcedByMinato := !t.APIOnly || (t.AgentsAnnounceAddresses && t.kernelQueried)
 	if !fromLANToBalancer || r.Fails() || r.Doubt != "" || r.BGP != nil || !announcedByMinato {
 		return
 	}

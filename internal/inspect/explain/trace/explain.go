@@ -162,8 +162,8 @@ func (t *trace) recordProbeTarget() {
 		IsInstance:        !t.APIOnly,
 		IsInCluster:       t.staysInCluster,
 		SignInLoop:        t.signInLoop,
-		H2C:               t.backendDeclaresH2C,
-		Forbidden:         t.sourceRangeDenial,
+		ExpectsH2C:        t.backendDeclaresH2C,
+		SourceRangeDenial: t.sourceRangeDenial,
 	}
 
 	if t.to.URL != nil {

@@ -193,7 +193,7 @@ func (t *trace) announcingNode(svc *model.Service, f model.Frontend, announcemen
 
 	if announcement.Reason == announce.NoEndpoint {
 		t.result.Drop(model.NoEndpoints, "%s, because Service %s has no ready backend",
-			t.LoadBalancers().UnannouncedPrefix(announcement), svc.Name)
+			t.LoadBalancers().UnannouncedMessage(announcement), svc.Name)
 		t.result.SetRootCause(t.DiagnoseNoBackends(svc, &f, t.endpoints, t.result))
 		return nil
 	}
@@ -223,14 +223,15 @@ func (t *trace) announcingNode(svc *model.Service, f model.Frontend, announcemen
 		interfaceNote = ", only at its interface " + strings.Join(announcement.Interfaces, " or ")
 	}
 	// If the node has the label exclude-from-external-load-balancers, it may not really announce the address.
-	if n := t.Snapshot.NodeByName(announcement.Node); why == "" || !n.NoLoadBalancers {
+	if n := t.Snapshot.NodeByName(announcement.Node); why == "" || !n.ExcludedFromLoadBalancers {
 		t.result.Notef("%s announces %s on the LAN (pool %s)%s", announcement.Node, announcement.Addr,
 			announcement.Pool, interfaceNote)
 	}
 	// Add the Service's warning Events. AllocationFailed is outdated, because the Service has an address now.
 	if t.APIOnly {
 		outdated := func(text string) bool { return strings.Contains(text, "AllocationFailed") }
-		t.result.Notes = append(t.result.Notes, slices.DeleteFunc(t.Workloads.Warnings("Service", svc.Name), outdated)...)
+		t.result.Notes = append(t.result.Notes,
+			slices.DeleteFunc(t.Workloads.WarningEvents("Service", svc.Name), outdated)...)
 	}
 	return t.Snapshot.NodeByName(announcement.Node)
 }

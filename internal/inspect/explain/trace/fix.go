@@ -12,16 +12,16 @@ import (
 // checkSuggestedFix repeats the query as if the suggested changes were applied. If the connection would still fail, it
 // records the reason in fix.NextObstacle.
 func checkSuggestedFix(w explain.World, q explain.Query, fix *explain.PolicyReport) {
-	if fix == nil || fix.SuggestedYAML+fix.NeedsLocalPolicy == "" {
+	if fix == nil || fix.SuggestedYAML+fix.ServiceNeedingLocalPolicy == "" {
 		return
 	}
 
 	w.Pods = podsWithExtraPolicies{w.Pods, fix.SuggestedPolicies}
 	w.PoliciesEnforced = true
-	w.Denials = nil
+	w.RecentPolicyDenials = nil
 	w.Nodes = nodesWithoutKernelState{cause.New(w).Nodes}
 	w.Workloads = nil
-	if s := w.Snapshot.Service(explain.ParseObjectName(fix.NeedsLocalPolicy)); s != nil {
+	if s := w.Snapshot.Service(explain.ParseObjectName(fix.ServiceNeedingLocalPolicy)); s != nil {
 		local := *s
 		local.ExternalTrafficPolicy = model.Local
 		w.Snapshot = w.Snapshot.Edit(func(e *model.Editor) { e.SetService(&local) })
@@ -33,7 +33,7 @@ func checkSuggestedFix(w explain.World, q explain.Query, fix *explain.PolicyRepo
 		fix.NextObstacle = err.Error()
 	case r.Fails():
 		fix.NextObstacle = string(r.Verdict) + ": " + r.Cause
-	case r.Doubt != "" && r.Cause != r.Unknown.Text: // skip doubts about missing facts, which were reported already
+	case r.Doubt != "" && r.Cause != r.MissingFact.Text: // skip doubts about missing facts, which were reported already
 		fix.NextObstacle = "doubtful: " + r.Cause
 	}
 }

@@ -50,7 +50,7 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 	}
 
 	// minato's Gateways forward TCP and UDP listeners in the kernel, without a proxy.
-	passedFrontend := t.result.Addr.IsValid() && t.result.Kind != ""
+	passedFrontend := t.result.Addr.IsValid() && t.result.FrontendKind != ""
 	byKernel := gt.listener != nil && !gt.listener.Protocol.IsProxied() && gt.conditions.IsManaged(g) && passedFrontend
 	gt.path.Proxied = !byKernel
 
@@ -82,7 +82,7 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 		gt.path.Route = match.Rule.Source.String()
 		gt.path.Rule = &match.Rule.Index
 		gt.path.Filters = route.DescribeFilters(match.Rule.Spec)
-		gt.path.Location = match.Location
+		gt.path.RedirectLocation = match.Location
 		gt.path.Path = match.Path
 		gt.addUncheckedAssumptions(match.Rule.Source)
 	}
@@ -182,7 +182,7 @@ func (gt gatewayTrace) checkListener(port uint16) bool {
 func (gt gatewayTrace) checkCertificate() {
 	req := gt.result.HTTP
 	if c := gt.listener.ClientValidation; c != nil && !c.Optional {
-		gt.path.ClientCertificate = true
+		gt.path.RequiresClientCertificate = true
 		gt.result.Uncheckedf("whether the client has a certificate that %s accepts", gt.listener.Ref)
 	}
 
@@ -275,10 +275,10 @@ func (gt gatewayTrace) addWeightedBackends(match route.GatewayExplanation, node 
 
 	for _, s := range match.Shares {
 		share := explain.BackendShare{
-			Backend:     route.BackendName(s.RouteBackend),
-			Weight:      s.Weight,
-			Probability: s.Fraction,
-			Invalid:     s.Problem,
+			Backend:           route.BackendName(s.RouteBackend),
+			Weight:            s.Weight,
+			Probability:       s.Fraction,
+			InvalidRefFinding: s.Problem,
 		}
 		if why := gt.conditions.UnknownBackendReason(gt.conditions.IsManaged(gt.gateway), s.RouteBackend); why != "" {
 			uncheckedBackend = share.Backend
@@ -419,10 +419,10 @@ func (gt gatewayTrace) addKernelForwardedRoute(match route.GatewayExplanation) {
 
 	for _, s := range match.Shares {
 		share := explain.BackendShare{
-			Backend:     route.BackendName(s.RouteBackend),
-			Weight:      s.Weight,
-			Probability: s.Fraction,
-			Invalid:     s.Problem,
+			Backend:           route.BackendName(s.RouteBackend),
+			Weight:            s.Weight,
+			Probability:       s.Fraction,
+			InvalidRefFinding: s.Problem,
 		}
 		if s.Pool == nil {
 			var advice []string

@@ -177,7 +177,7 @@ func adviseInternalGateway(r *explain.Result) {
 // followManifestGateway goes from a Gateway's Service straight to its listener. Manifests do not say where the proxies
 // run, so no backend of the Service can be selected.
 func (t *trace) followManifestGateway(s *model.Service, f model.Frontend) {
-	t.result.Kind = "" // the connection passes no frontend
+	t.result.FrontendKind = "" // the connection passes no frontend
 	t.result.Deliver("Service %s leads to its Gateway", s.Name)
 	if !t.BulkMode {
 		t.followGatewayService(s, f)
@@ -343,16 +343,16 @@ func (t *trace) hasIngressForHost(to explain.Destination) bool {
 	return len(t.Ingresses().ClassesServingHost(to)) > 0
 }
 
-// recordUnroutedHost stores the host in Result.Object if no Ingress or route matches the request. The caller can then
-// search for the host in objects that were not read.
+// recordUnroutedHost stores the host in Result.ObjectAtFault if no Ingress or route matches the request. The caller can
+// then search for the host in objects that were not read.
 func (t *trace) recordUnroutedHost() {
 	if t.result.Code != model.RouteMissing {
 		return
 	}
 
-	t.result.Object = model.ObjectRef{Kind: "host", ObjectName: model.ObjectName{Name: t.to.Host()}}
+	t.result.ObjectAtFault = model.ObjectRef{Kind: "host", ObjectName: model.ObjectName{Name: t.to.Host()}}
 	if kinds := t.ThirdParty.UnreadRoutes; len(kinds) > 0 {
-		t.result.RecordUnknown(model.UncheckedObject.Findingf("this account may not list %s, which may have a route",
+		t.result.RecordMissingFact(model.UncheckedObject.Findingf("this account may not list %s, which may have a route",
 			kinds[0]).
 			Fixf("use an account that may, or try --probe"))
 	}

@@ -64,7 +64,8 @@ func (gt gatewayTrace) recordConditions(
 	object fmt.Stringer, conditions model.Conditions, generation int64, kinds ...string,
 ) {
 	for _, kind := range kinds {
-		if c, ok := conditions.Get(kind); ok && (!c.True || kind == model.Accepted || !cause.IsCurrent(c, generation)) {
+		if c, ok := conditions.Get(kind); ok && (!c.True || kind == model.Accepted ||
+			!cause.IsConditionCurrent(c, generation)) {
 			gt.path.ReportedConditions = append(gt.path.ReportedConditions,
 				fmt.Sprintf("%s: %s", object, cause.FormatCondition(c, generation)))
 		}
@@ -155,7 +156,7 @@ func (gt gatewayTrace) listUnattachedRoutes() {
 		}
 
 		// Skip routes that are unrelated to the query: those for other hosts, or of a kind that the listener does not take.
-		named := cause.HasHost(r, host) || r == gt.to.Route
+		named := cause.RouteHasHost(r, host) || r == gt.to.Route
 		wrongKind := gt.listener != nil && !slices.Contains(gt.listener.Protocol.RouteKinds(), r.Ref.Kind)
 		if !named && (len(r.Hostnames) > 0 || wrongKind) {
 			continue
@@ -256,7 +257,7 @@ func (t *trace) addUnattachedRoute(r *model.Route, isRelevant func(model.RoutePa
 func (t *trace) failIfRoutesOrphaned() bool {
 	t.result.Gateway = &explain.GatewayPath{}
 	for r := range t.Snapshot.GatewayAPI.Routes.Values() {
-		if r == t.to.Route || (t.to.Route == nil && cause.HasHost(r, t.to.Host())) {
+		if r == t.to.Route || (t.to.Route == nil && cause.RouteHasHost(r, t.to.Host())) {
 			t.addUnattachedRoute(r, func(p model.RouteParent) bool { return r == t.to.Route || !cause.IsMeshParent(p) })
 		}
 	}

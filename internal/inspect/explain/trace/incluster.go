@@ -28,16 +28,16 @@ func (t *trace) staysInCluster() bool {
 	case !addr.IsValid():
 		return (r.HTTP != nil && len(r.Backends) == 0) ||
 			(len(r.Backends) > 0 && t.allBackendsArePods(r.Backends, svc, portChosenByClient))
-	case !addr.IsGlobalUnicast(), r.Kind == model.ExternalIP.String() && t.from.Kind == explain.FromLAN:
+	case !addr.IsGlobalUnicast(), r.FrontendKind == model.ExternalIP.String() && t.from.Kind == explain.FromLAN:
 		return false
 	// There are no backends, so the connection is known to be internal only if a node's Ingress proxy answers it.
 	case len(r.Backends) == 0:
-		return r.Kind == "" && t.Snapshot.NodeByAddr(addr) != nil && t.isIngressProxyPort(r.Addr.Port())
+		return r.FrontendKind == "" && t.Snapshot.NodeByAddr(addr) != nil && t.isIngressProxyPort(r.Addr.Port())
 	}
 
 	backends := r.Backends
 	proxied := r.Gateway != nil && r.Gateway.Proxied
-	if r.Kind != "" && svc != nil && (svc.Name == t.ProxyService || (svc.GatewayUID != "" && proxied) ||
+	if r.FrontendKind != "" && svc != nil && (svc.Name == t.ProxyService || (svc.GatewayUID != "" && proxied) ||
 		t.Snapshot.ClassOfService(svc.Name) != "") {
 		// minato's proxies run on the nodes, so backends with a node's address need not be pods.
 		backends = slices.DeleteFunc(slices.Clone(backends), func(c explain.Backend) bool {
@@ -45,7 +45,7 @@ func (t *trace) staysInCluster() bool {
 		})
 	}
 	// Kind is set if the connection passed a Service frontend. The port is then the targetPort, not the client's choice.
-	return t.allBackendsArePods(backends, svc, r.Kind != "")
+	return t.allBackendsArePods(backends, svc, r.FrontendKind != "")
 }
 
 // Values for the portFromService argument of allBackendsArePods.

@@ -23,11 +23,11 @@ func (t *trace) compareWithKernelRules(svc *model.Service, f model.Frontend, nod
 	err := explain.ErrNotVisible
 	if !t.from.skipKernelState {
 		frontend := explain.Frontend{
-			Service:  svc.Name,
-			Scope:    scope,
-			Addr:     t.result.Addr,
-			Protocol: f.Protocol,
-			NodePort: nodePort,
+			Service:    svc.Name,
+			Scope:      scope,
+			Addr:       t.result.Addr,
+			Protocol:   f.Protocol,
+			IsNodePort: nodePort,
 		}
 		kernel, err = t.Nodes.KernelState(node.Name, frontend, client)
 	}
@@ -47,14 +47,14 @@ func (t *trace) compareWithKernelRules(svc *model.Service, f model.Frontend, nod
 			key = key.WithUnspecifiedAddr()
 		}
 		if kernel.Found {
-			t.result.Counters = &kernel.Counted
+			t.result.Counters = &kernel.Counters
 		}
 		if plan, pool, ok := nftables.PlanService(svc, node, false).Frontend(key); ok {
 			addKernelDifferences(t.result, node.Name, plan, pool, kernel)
 		}
 	}
 
-	t.noteDraining(svc, node.Name, kernel.Old)
+	t.noteDraining(svc, node.Name, kernel.DrainingBackends)
 	if svc.SessionAffinity > 0 && t.result.Verdict == explain.Delivered {
 		applySessionAffinity(t.result, svc, client, kernel.Pin, t.kernelQueried)
 	}
@@ -99,7 +99,7 @@ func applySessionAffinity(
 	i := slices.IndexFunc(r.Backends, func(c explain.Backend) bool { return c.Addr == pin.Backend })
 	switch {
 	case i >= 0:
-		r.Pinned = &pin
+		r.AffinityPin = &pin
 		for _, c := range slices.Delete(slices.Clone(r.Backends), i, i+1) {
 			r.Excluded = append(r.Excluded, explain.ExcludedBackend{
 				Addr:   c.Addr,

@@ -30,30 +30,30 @@ func (nc networkCheck) run() {
 		backends = r.HTTP.Backends
 	}
 
-	if r.From.Kind == explain.FromLAN && r.Kind == model.NodePort.String() {
+	if r.From.Kind == explain.FromLAN && r.FrontendKind == model.NodePort.String() {
 		r.Uncheckedf("whether the client can reach %s at all: firewalls, security groups, or nodes inside Docker or a VM "+
 			"(kind, minikube)", r.Addr)
 	}
 	// A node forwards the connection through a Service, but its rules were not read, so they may be missing.
-	if r.Policy != "" && !nc.kernelQueried {
+	if r.TrafficPolicy != "" && !nc.kernelQueried {
 		nc.checkKubeProxy(r.Node)
 		r.Uncheckedf("whether the proxy of %s has programmed these rules", r.Node)
 	}
 
 	start := cmp.Or(r.Node, r.From.Node)
 	mayCrossNodes := func(c explain.Backend) bool {
-		return c.Pod != "" && !r.UsesDSR() && (c.Node != start || r.From.Assumed)
+		return c.Pod != "" && !r.UsesDSR() && (c.Node != start || r.From.IsAnyPod)
 	}
 	if slices.ContainsFunc(backends, mayCrossNodes) {
 		r.Uncheckedf("whether the pod network carries packets between the nodes")
 	}
 
-	if r.Policy != "" && r.From.Kind == explain.FromPod && !nc.LocalDNS {
+	if r.TrafficPolicy != "" && r.From.Kind == explain.FromPod && !nc.HasNodeLocalDNS {
 		nc.noteBridgeRequirements(backends)
 	}
 
 	hasClusterCIDRs := nc.ProxySettings != nil && len(nc.ProxySettings.ClusterCIDRs) > 0
-	if r.From.Kind == explain.FromNode && r.Kind == model.ClusterIP.String() && hasClusterCIDRs {
+	if r.From.Kind == explain.FromNode && r.FrontendKind == model.ClusterIP.String() && hasClusterCIDRs {
 		r.Notef("the proxy masquerades the connections of nodes, so the backend may see the node's address in the pod " +
 			"network")
 	}
@@ -106,7 +106,7 @@ func (nc networkCheck) checkKubeProxy(node string) {
 // alternateNodePort returns the same NodePort on a node that has a backend, if an external connection enters at a node
 // without one. Otherwise the result is invalid.
 func (t *trace) alternateNodePort() (nodePort netip.AddrPort) {
-	if t.from.Kind != explain.FromLAN || t.result.Kind != model.NodePort.String() {
+	if t.from.Kind != explain.FromLAN || t.result.FrontendKind != model.NodePort.String() {
 		return nodePort
 	}
 

@@ -62,7 +62,7 @@ func (t *trace) failAtServiceAddress(svc *model.Service) bool {
 		adviseExternalAddresses(t.result, svc)
 	case slices.Contains(svc.ClusterIPs, addr.Addr()):
 		t.result.Refuse(model.PortMissing, "Service %s has no port %d/%s", svc.Name, addr.Port(), t.result.Protocol)
-		if t.IPTables { // in iptables mode, kube-proxy does not reject unknown ports
+		if t.UsesIPTablesMode { // in iptables mode, kube-proxy does not reject unknown ports
 			t.result.Verdict = explain.Dropped
 		}
 		adviseOnMissingPort(t.result, svc, addr.Port())
@@ -70,7 +70,7 @@ func (t *trace) failAtServiceAddress(svc *model.Service) bool {
 		t.result.Drop(model.PortMissing, "Service %s has no port %d/%s at its load balancer address", svc.Name, addr.Port(),
 			t.result.Protocol)
 		if slices.ContainsFunc(svc.Frontends, func(f model.Frontend) bool {
-			return f.Foreign && f.Addr.Addr() == addr.Addr()
+			return f.FromOtherLoadBalancer && f.Addr.Addr() == addr.Addr()
 		}) {
 			t.result.Notef("the address is in no pool of minato, so another program may answer at its other ports")
 		}
@@ -93,7 +93,7 @@ func adviseOnMissingPort(r *explain.Result, svc *model.Service, port uint16) {
 	}
 
 	// The deferred call records finding, which the loops below may replace with a more precise one.
-	r.Object = explain.ServiceRef(svc.Name)
+	r.ObjectAtFault = explain.ServiceRef(svc.Name)
 	defer func() { r.SetRootCause(finding) }()
 
 	for _, p := range svc.Ports {
@@ -322,7 +322,7 @@ func (t *trace) adviseServiceNodePorts(svc *model.Service, port uint16) {
 // gets an address, so an address that looks unused may be in use.
 func (t *trace) markAddressOwnerUnknown() {
 	if t.FromManifests {
-		t.result.RecordUnknown(model.Unchecked.Findingf("the files do not say which Service or pod gets the address %s",
+		t.result.RecordMissingFact(model.Unchecked.Findingf("the files do not say which Service or pod gets the address %s",
 			t.result.Addr.Addr()).Fixf("use a name, or ask the cluster with --context"))
 	}
 }

@@ -87,8 +87,8 @@ func (pc *backendPortCheck) checkGroup(group backendGroup, allBackends []explain
 				selected.workloadWithoutPorts = pod.Owner
 			}
 		case backend.Pod != "": // the pod cannot be read
-			check.Pods++
-			check.UnverifiedPods++
+			check.PodCount++
+			check.UnverifiedPodCount++
 		case !canReadSockets || pc.Snapshot.NodeByAddr(backend.Addr.Addr()) == nil:
 			machines++
 		}
@@ -101,7 +101,7 @@ func (pc *backendPortCheck) checkGroup(group backendGroup, allBackends []explain
 	if machines > 0 {
 		pc.result.Uncheckedf(uncheckedMachinePortText)
 	}
-	if check.UnverifiedPods > 0 {
+	if check.UnverifiedPodCount > 0 {
 		pc.result.Uncheckedf("whether a program listens at this port in the pod, and not only at 127.0.0.1%s",
 			probeHint(pc.FromManifests))
 	}
@@ -143,7 +143,7 @@ func (pc *backendPortCheck) reportWideSelector(svc *model.Service, w selectedWor
 	switch {
 	case len(w.helmReleases) > 1:
 		finding := model.SelectorTooWide.Findingf("selector %s also takes the pods of another release: %s is %s",
-			svc.Selector, w.releaseLabel, explain.JoinFirst(w.helmReleases, " or "))
+			svc.Selector, w.releaseLabel, explain.JoinFirstThree(w.helmReleases, " or "))
 		pc.result.AddDoubt(finding.Fixf("%s", "add "+w.releaseLabel+" to the selector, unless they share the Service"))
 	case portsDiffer && len(check.SuspectPods) == 0:
 		finding := model.SelectorTooWide.Findingf("selector %s also takes %s, which declares no port, unlike %s",
@@ -176,17 +176,17 @@ func (pc *backendPortCheck) reportClosedPorts(check *cause.PortCheck, backends [
 		pc.result.Refuse(check.Code(), "%s", check.Problem())
 	}
 
-	allSuspect := len(check.SuspectPods) == check.Pods
+	allSuspect := len(check.SuspectPods) == check.PodCount
 	if s := check.Service; s != nil && s.Selector != "" && allSuspect && !check.FirstSuspect.LoopbackOnly {
 		pc.adviseUnselectedPod(s, check.Port)
 	}
 
 	pc.result.Advise("%s", check.Advice())
-	if check.UsesOtherObjects() {
+	if check.AdviceUsesOtherObjects() {
 		pc.result.AdviceFromOtherPods = append(pc.result.AdviceFromOtherPods, check.Advice())
 	}
 	if check.Service != nil {
-		pc.result.Object = cmp.Or(pc.result.Object, explain.ServiceRef(check.Service.Name))
+		pc.result.ObjectAtFault = cmp.Or(pc.result.ObjectAtFault, explain.ServiceRef(check.Service.Name))
 	}
 	pc.result.SetRootCause(model.Finding{
 		Text: check.Problem(),

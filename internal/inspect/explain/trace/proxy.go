@@ -140,8 +140,8 @@ func (t *trace) setRequestVerdict(
 	case verdict == explain.Refused && match.Rule != nil && service == nil && !match.Rule.FailsClosed():
 		t.diagnoseMissingService(match.Rule)
 	case verdict == explain.Delivered:
-	case len(match.Unserved) > 0:
-		r.SetRootCause(match.Unserved[0])
+	case len(match.UnservedIngresses) > 0:
+		r.SetRootCause(match.UnservedIngresses[0])
 	case len(match.Advice) > 0:
 		r.SetRootCause(t.diagnoseRule(match, service))
 	case match.AmbiguousPath:
@@ -188,8 +188,8 @@ func (t *trace) diagnoseRule(match route.Explanation, service *model.Service) mo
 		return finding.Fixf("in %s, name a port of the Service: %s", match.Rule.Source, explain.FormatPorts(service))
 	// The next two cases are rules that refuse all requests (fail closed): because of invalid IngressClass parameters, or
 	// because of the annotations of the Ingress.
-	case match.Rule.Controller != nil && !match.Rule.Controller.IsTakenOver() &&
-		len(match.Rule.Controller.FailClosedSettings) > 0:
+	case match.Rule.ProxyConfig != nil && !match.Rule.ProxyConfig.IsTakenOver() &&
+		len(match.Rule.ProxyConfig.FailClosedSettings) > 0:
 		finding.Fix = cause.InvalidParametersFix
 	case match.Rule.FailsClosed() && ing != nil && len(ing.Protection().Annotations) > 0 &&
 		len(ing.Protection().ConfigMapReasons) == 0:

@@ -23,7 +23,7 @@ func (t *trace) checkProxyScheme() bool {
 	port := requestedPort
 	// The client may have used a NodePort, so look up the port of the proxy's Service.
 	if t.reachedProxyService != nil {
-		i := slices.IndexFunc(t.reachedProxyService.Ports, func(p model.Port) bool { return p.Name == t.result.Port })
+		i := slices.IndexFunc(t.reachedProxyService.Ports, func(p model.Port) bool { return p.Name == t.result.PortName })
 		if i >= 0 {
 			port = t.reachedProxyService.Ports[i].Port
 		}
@@ -89,7 +89,7 @@ func (t *trace) checkHTTPProxyEnv() {
 		}
 	}
 
-	isClusterInternal := r.Kind == model.ClusterIP.String() || (r.Kind == "" && r.HTTP == nil &&
+	isClusterInternal := r.FrontendKind == model.ClusterIP.String() || (r.FrontendKind == "" && r.HTTP == nil &&
 		slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return c.Pod != "" }))
 	switch {
 	case proxy != nil && isClusterInternal:
@@ -154,7 +154,7 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 			r.Advice = append(r.Advice, lastResult.Advice...)
 			r.SetDiagnosis(lastResult.Diagnosis())
 		}
-		r.RecordUnknown(lastResult.Unknown)
+		r.RecordMissingFact(lastResult.MissingFact)
 	}
 }
 
@@ -199,7 +199,7 @@ func (t *trace) hasRulesForHost(host string) bool {
 // hasGatewayRouteForHost reports whether any Gateway API route has host among its hostnames.
 func (t *trace) hasGatewayRouteForHost(host string) bool {
 	for r := range t.Snapshot.GatewayAPI.Routes.Values() {
-		if cause.HasHost(r, host) {
+		if cause.RouteHasHost(r, host) {
 			return true
 		}
 	}

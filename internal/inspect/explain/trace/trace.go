@@ -121,7 +121,7 @@ func (t *trace) followService() error {
 		return explain.HiddenNamespaceError(t.to.Service.Namespace)
 	case svc == nil:
 		t.result.FailLookup(model.NameMissing, "there is no Service %s", t.to.Service)
-		t.result.Object = explain.ServiceRef(t.to.Service)
+		t.result.ObjectAtFault = explain.ServiceRef(t.to.Service)
 		t.result.Advice = why.Advice
 		if len(t.result.Advice) > 0 {
 			t.result.Code = model.NameMistaken
@@ -137,7 +137,7 @@ func (t *trace) followService() error {
 		t.result.Deliver("an ExternalName Service is only a name for %s", svc.ExternalName)
 		if broken {
 			t.result.FailLookup(model.AliasBroken, "%s", why.Text)
-			t.result.Object = explain.ServiceRef(why.MissingService)
+			t.result.ObjectAtFault = explain.ServiceRef(why.MissingService)
 			t.result.Advice = why.Advice
 		}
 	case svc.Headless:

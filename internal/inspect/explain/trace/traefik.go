@@ -70,7 +70,7 @@ func (t *trace) followTraefik() bool {
 		return false
 	}
 
-	r.HTTP = &explain.Request{Host: host, Path: u.EscapedPath(), Proxies: t.Traefik().ReadyPods(), Traefik: true}
+	r.HTTP = &explain.Request{Host: host, Path: u.EscapedPath(), Proxies: t.Traefik().ReadyPods(), IsTraefik: true}
 	if t.to.UsesTLS() {
 		r.Uncheckedf("the certificate for %s, because explain reads no Secrets", host)
 	}
@@ -81,7 +81,7 @@ func (t *trace) followTraefik() bool {
 		return true
 	}
 	if hasOtherRule && (ingressMatch.Host != "" || ingressMatch.Rule == nil) {
-		r.RecordUnknown(facts.TraefikCaveatf("an Ingress or a Gateway's route has rules for %s too", host))
+		r.RecordMissingFact(facts.TraefikCaveatf("an Ingress or a Gateway's route has rules for %s too", host))
 	}
 
 	t.followTraefikRoute(chosen)
@@ -100,7 +100,7 @@ func (t *trace) clusterHasIngresses() bool {
 // matches the request.
 func (t *trace) recordUncertainTraefikRoute(candidates []cause.TraefikCandidate) {
 	if len(candidates) > 0 {
-		t.result.RecordUnknown(facts.TraefikCaveatf("%s may take the request: %s", candidates[0],
+		t.result.RecordMissingFact(facts.TraefikCaveatf("%s may take the request: %s", candidates[0],
 			candidates[0].UnknownReason))
 	}
 }
@@ -124,7 +124,7 @@ func (t *trace) chooseTraefikRoute(
 			// This route matches. If the next route has the same priority, Traefik may choose either.
 			next := candidates[min(i+1, len(candidates)-1)]
 			if next.Priority == c.Priority && (next.Ref != c.Ref || next.Rule != c.Rule) {
-				t.result.RecordUnknown(facts.TraefikCaveatf("%s has the same priority as %s, so Traefik may choose either",
+				t.result.RecordMissingFact(facts.TraefikCaveatf("%s has the same priority as %s, so Traefik may choose either",
 					next, c))
 			}
 			return c.TraefikRoute, skipped
@@ -152,7 +152,7 @@ func (t *trace) failWithTraefik404(hostRoutes []*facts.TraefikRoute, skipped mod
 		r.SetRootCause(skipped)
 	case !t.to.UsesTLS() && len(t.Traefik().Candidates(&secure)) > 0:
 		r.SetRootCause(model.RouteMissing.Findingf("the routes for %s are only for HTTPS", host).Fixf("ask for %s", &secure))
-		r.RecordUnknown(facts.TraefikCaveatf(
+		r.RecordMissingFact(facts.TraefikCaveatf(
 			"Traefik's entry point web may redirect the request to HTTPS, for which there is a route"))
 	case len(hostRoutes) > 0:
 		r.Advise("add a route for this path and entry point to %s", hostRoutes[0].Ref)
@@ -170,32 +170,32 @@ func (t *trace) followTraefikRoute(route *facts.TraefikRoute) {
 	req := t.result.HTTP
 	req.Route = fmt.Sprintf("%s: %s", route, route.Rule)
 	req.Source = route.Ref
-	req.Field = route.Field()
+	req.ManifestField = route.Field()
 	r.NotChecked.Add(model.Unchecked.Findings(route.Unchecked...)...)
-	r.RecordUnknown(cmp.Or(route.Caveats...))
+	r.RecordMissingFact(cmp.Or(route.Caveats...))
 
 	// uncheckedBackend names a target whose endpoints are unknown, such as a service of another Traefik provider.
-	uncheckedBackend := route.Provider
+	uncheckedBackend := route.ProviderService
 	failedFraction := 0.0
 	var rootCause model.Finding
 	for _, b := range route.Backends {
 		port, _ := t.Traefik().BackendPort(route, b)
 		s := t.Snapshot.Service(b.Service)
 		switch {
-		case b.Share == 0:
+		case b.RequestFraction == 0:
 		case s == nil:
 			uncheckedBackend = "Service " + b.Service.String()
-			r.RecordUnknown(facts.TraefikCaveatf("this account may not read %s", uncheckedBackend))
+			r.RecordMissingFact(facts.TraefikCaveatf("this account may not read %s", uncheckedBackend))
 		case port == nil: // an ExternalName Service, which has no endpoints
 			uncheckedBackend = s.ExternalName
 			if !b.FollowsExternalName {
-				r.RecordUnknown(facts.TraefikCaveatf("Service %s is an ExternalName, which Traefik follows only with "+
+				r.RecordMissingFact(facts.TraefikCaveatf("Service %s is an ExternalName, which Traefik follows only with "+
 					"allowExternalNameServices", s.Name))
 			}
 			r.Uncheckedf("whether %s answers", uncheckedBackend)
 		default:
-			if finding := t.addTraefikBackends(s, port, b.Share); finding.Code != "" {
-				failedFraction += b.Share
+			if finding := t.addTraefikBackends(s, port, b.RequestFraction); finding.Code != "" {
+				failedFraction += b.RequestFraction
 				rootCause = cmp.Or(rootCause, finding)
 			}
 		}

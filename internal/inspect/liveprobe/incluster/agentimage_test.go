@@ -24,7 +24,7 @@ func TestMinatosImageCarriesOutTheSteps(t *testing.T) {
 		t.Fatal(err)
 	}
 	seen, err := parseAgentOutput(s, output.String())
-	if err != nil || seen.Status != http.StatusNotFound || len(seen.Tries) != 2 ||
+	if err != nil || seen.HTTPStatus != http.StatusNotFound || len(seen.Tries) != 2 ||
 		seen.Backends[0].Outcome != liveprobe.Connected {
 		t.Errorf("got %+v, %v", seen, err)
 	}

@@ -46,7 +46,7 @@ func Probe(ctx context.Context, cfg Config, r *explain.Result, explainer livepro
 		return liveprobe.RecordFailure(r, err)
 	}
 
-	api, err := kube.NewCommandClient(config)
+	api, err := kube.NewCLIClient(config)
 	if err != nil {
 		return liveprobe.RecordFailure(r, err)
 	}
@@ -196,7 +196,8 @@ func (p *prober) readSocketsInEphemeralContainer(
 	}
 
 	var r liveprobe.ProbeResponse
-	output, err := p.runInEphemeralContainer(ctx, pod, purpose, agentArgv(liveprobe.ProbeRequest{Protocol: protocol}))
+	output, err := p.runInEphemeralContainer(ctx, pod, purpose,
+		agentArgv(liveprobe.ProbeRequest{SocketsProtocol: protocol}))
 	if err == nil {
 		err = json.Unmarshal([]byte(output), &r)
 	}

@@ -32,7 +32,7 @@ func scriptCommand(s liveprobe.Steps, delay time.Duration) []string {
 
 	seconds := func(d time.Duration) string { return strconv.Itoa(int(d.Seconds())) }
 	// The order must match the assignments at the top of probe.sh. "minato-probe" becomes $0.
-	argv := []string{"busybox", "sh", "-c", probeScript, "minato-probe", s.Name, addr, strconv.FormatBool(s.IPv6),
+	argv := []string{"busybox", "sh", "-c", probeScript, "minato-probe", s.Name, addr, strconv.FormatBool(s.PreferIPv6),
 		strconv.Itoa(int(s.Port)), s.Protocol, strconv.Itoa(s.Tries), request, sni, seconds(delay),
 		seconds(liveprobe.ConnectTimeout), seconds(liveprobe.HTTPTimeout)}
 	for _, b := range s.Backends {
@@ -46,7 +46,7 @@ func scriptCommand(s liveprobe.Steps, delay time.Duration) []string {
 func parseScriptOutput(s liveprobe.Steps, output string) (observed liveprobe.Observations, err error) {
 	observed.Backends = make([]liveprobe.Observation, len(s.Backends))
 	if s.Name != "" {
-		observed.Name.Outcome = liveprobe.NotFound
+		observed.Lookup.Outcome = liveprobe.NotFound
 	}
 
 	ended := false
@@ -56,17 +56,17 @@ func parseScriptOutput(s liveprobe.Steps, output string) (observed liveprobe.Obs
 		backend := slices.IndexFunc(s.Backends, func(b netip.AddrPort) bool { return b.String() == label })
 		switch {
 		case label == "hosts":
-			observed.Name.Detail = "by /etc/hosts"
+			observed.Lookup.Detail = "by /etc/hosts"
 		case label == "rcode":
-			observed.Name.Detail = text
+			observed.Lookup.Detail = text
 		// No DNS server answered; text lists the servers.
 		case label == "silent":
-			observed.Name = liveprobe.DNSTimeoutObservation(strings.Fields(text))
+			observed.Lookup = liveprobe.DNSTimeoutObservation(strings.Fields(text))
 		case label == "resolved":
 			var a netip.Addr
 			a, err = netip.ParseAddr(text)
-			observed.Addrs = append(observed.Addrs, a)
-			observed.Name.Outcome = liveprobe.Resolved
+			observed.ResolvedAddrs = append(observed.ResolvedAddrs, a)
+			observed.Lookup.Outcome = liveprobe.Resolved
 		case label == "try":
 			observed.Tries = append(observed.Tries, liveprobe.Observation{})
 			observed.Tries[len(observed.Tries)-1], err = parseConnectResult(s.Protocol, text)
@@ -79,10 +79,10 @@ func parseScriptOutput(s liveprobe.Steps, output string) (observed liveprobe.Obs
 				}
 			}
 		case label == "http":
-			observed.Status, observed.HTTP = liveprobe.ParseStatus(text)
+			observed.HTTPStatus, observed.HTTP = liveprobe.ParseStatus(text)
 			if text == "" && s.UsesTLS() {
 				observed.HTTP = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "busybox supports only some kinds of TLS"}
-			} else if observed.Status == 0 && s.H2C {
+			} else if observed.HTTPStatus == 0 && s.H2C {
 				observed.HTTP = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "busybox does not speak HTTP/2"}
 			}
 		case label == "header":
@@ -106,17 +106,17 @@ func parseScriptOutput(s liveprobe.Steps, output string) (observed liveprobe.Obs
 		return observed, fmt.Errorf("the probe ended early, after %q",
 			liveprobe.StripControlChars(output[max(0, len(output)-200):]))
 	}
-	if observed.Name.Outcome == liveprobe.Resolved && observed.Name.Detail != "by /etc/hosts" {
-		observed.Name.Detail = "" // drop an error that belongs to an earlier search domain
+	if observed.Lookup.Outcome == liveprobe.Resolved && observed.Lookup.Detail != "by /etc/hosts" {
+		observed.Lookup.Detail = "" // drop an error that belongs to an earlier search domain
 	}
 
 	// Do not trust "not found" for a large headless Service: its answer may not fit into UDP, and busybox's nslookup does
 	// not retry over TCP.
-	if observed.Name.Outcome == liveprobe.NotFound && !s.Addr.IsValid() && s.URL == nil && len(s.Backends) > 12 {
-		observed.Name = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "the answer may be too large for busybox"}
+	if observed.Lookup.Outcome == liveprobe.NotFound && !s.Addr.IsValid() && s.URL == nil && len(s.Backends) > 12 {
+		observed.Lookup = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "the answer may be too large for busybox"}
 	}
 
-	observed.Addr = s.ChooseAddr(observed.Addrs)
+	observed.Addr = s.ChooseAddr(observed.ResolvedAddrs)
 	return observed, nil
 }
 

@@ -20,7 +20,7 @@ func TestTheScriptSkipsInterimAnswersAndKeepsLongCookies(t *testing.T) {
 		t.Fatal(err)
 	}
 	seen, err := parseScriptOutput(liveprobe.Steps{URL: &url.URL{Scheme: "http"}}, string(output))
-	if err != nil || seen.Status != 302 || seen.Location != "/next" || strings.Join(seen.Cookies, "") != cookie {
+	if err != nil || seen.HTTPStatus != 302 || seen.Location != "/next" || strings.Join(seen.Cookies, "") != cookie {
 		t.Errorf("got %+v, %v", seen, err)
 	}
 }

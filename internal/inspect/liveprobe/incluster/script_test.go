@@ -40,7 +40,7 @@ func TestIncompleteOrForeignOutputIsAnError(t *testing.T) {
 	const good = "rcode SERVFAIL for web.a\nresolved 10.96.0.7\ntry 0 \nTerminated\n[fd00::2]:80 1 nc: timed out\nend\n"
 	seen, err := parseScriptOutput(s, good)
 	if err != nil || seen.Addr.String() != "10.96.0.7" ||
-		seen.Name != (liveprobe.Observation{Outcome: liveprobe.Resolved}) ||
+		seen.Lookup != (liveprobe.Observation{Outcome: liveprobe.Resolved}) ||
 		seen.Tries[0].Outcome != liveprobe.Connected || seen.Backends[0].Outcome != liveprobe.TimedOut {
 		t.Errorf("got %+v, %v", seen, err)
 	}
@@ -56,7 +56,8 @@ func TestTheHeadOfAnAnswerIsRead(t *testing.T) {
 	u, _ := url.Parse("http://web/")
 	seen, err := parseScriptOutput(liveprobe.Steps{URL: u},
 		"http HTTP/1.1 302 Found \nheader Location: /next\x1b \nheader set-cookie: id=1; Path=/\nend\n")
-	if err != nil || seen.Status != 302 || seen.Location != "/next" || !slices.Equal(seen.Cookies, []string{"id=1; Path=/"}) {
+	if err != nil || seen.HTTPStatus != 302 || seen.Location != "/next" ||
+		!slices.Equal(seen.Cookies, []string{"id=1; Path=/"}) {
 		t.Errorf("got %+v, %v", seen, err)
 	}
 	seen, err = parseScriptOutput(liveprobe.Steps{URL: u},

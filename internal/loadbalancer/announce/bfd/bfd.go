@@ -79,7 +79,7 @@ func (s *Session) run() {
 
 	// Let the peer send first. It may still have a BFD session with the previous process, and a packet from this new
 	// session would take that one down.
-	transmitTimer := time.NewTimer(max(minFirstPacketDelay, 2*s.cfg.Profile.Receive))
+	transmitTimer := time.NewTimer(max(minFirstPacketDelay, 2*s.cfg.Profile.ReceiveInterval))
 	defer transmitTimer.Stop()
 
 	// The detection timer starts with the first received packet.

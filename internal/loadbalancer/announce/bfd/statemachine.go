@@ -52,9 +52,9 @@ func fromMicroseconds(n uint32) time.Duration { return time.Duration(n) * time.M
 // desiredInterval returns the minimum transmit interval that this side announces to the peer.
 func (m *stateMachine) desiredInterval() time.Duration {
 	if m.state == packet.StateUp {
-		return m.profile.Transmit
+		return m.profile.TransmitInterval
 	}
-	return max(m.profile.Transmit, minIntervalWhileDown)
+	return max(m.profile.TransmitInterval, minIntervalWhileDown)
 }
 
 // transmitInterval returns the negotiated time between two periodic packets, before jitter is applied.
@@ -70,7 +70,7 @@ func (m *stateMachine) shouldTransmit() bool {
 
 // detectionTime returns how long the session waits for a packet before it declares the peer down.
 func (m *stateMachine) detectionTime() time.Duration {
-	interval := max(m.profile.Receive, fromMicroseconds(m.lastPeerPacket.DesiredMinTxInterval))
+	interval := max(m.profile.ReceiveInterval, fromMicroseconds(m.lastPeerPacket.DesiredMinTxInterval))
 	return time.Duration(m.lastPeerPacket.DetectTimeMultiplier) * interval
 }
 
@@ -87,7 +87,7 @@ func (m *stateMachine) nextPacket(final bool) packet.BFDHeader {
 		MyDiscriminator:       m.discriminator,
 		YourDiscriminator:     m.lastPeerPacket.MyDiscriminator,
 		DesiredMinTxInterval:  uint32(m.desiredInterval().Microseconds()),
-		RequiredMinRxInterval: uint32(m.profile.Receive.Microseconds()),
+		RequiredMinRxInterval: uint32(m.profile.ReceiveInterval.Microseconds()),
 	}
 }
 
@@ -104,7 +104,7 @@ func (m *stateMachine) resumeSession(p packet.BFDHeader) {
 // being handed over to a new session.
 func (m *stateMachine) prepareStop(mode StopMode) {
 	if mode == StopForHandover && m.state == packet.StateUp {
-		m.profile.Transmit = max(m.profile.Transmit, handoverInterval)
+		m.profile.TransmitInterval = max(m.profile.TransmitInterval, handoverInterval)
 		m.awaitingFinalBit = true
 		return
 	}

@@ -13,7 +13,8 @@ import (
 
 const disabled, down, initial, up = packet.StateAdminDown, packet.StateDown, packet.StateInit, packet.StateUp
 
-var profile = model.BFDProfile{Receive: 100 * time.Millisecond, Transmit: 200 * time.Millisecond, Multiplier: 3}
+var profile = model.BFDProfile{ReceiveInterval: 100 * time.Millisecond,
+	TransmitInterval: 200 * time.Millisecond, Multiplier: 3}
 
 func fromPeer(state packet.StateType) packet.BFDHeader {
 	return packet.BFDHeader{Version: 1, State: state, DetectTimeMultiplier: 5, MyDiscriminator: 2, YourDiscriminator: 1,
@@ -49,7 +50,7 @@ func TestTimersAreSlowUntilTheSessionIsUp(t *testing.T) {
 		t.Errorf("the first interval is %s", m.transmitInterval())
 	}
 	_ = m.handlePacket(fromPeer(initial))
-	if m.transmitInterval() != profile.Transmit || m.detectionTime() != 1500*time.Millisecond ||
+	if m.transmitInterval() != profile.TransmitInterval || m.detectionTime() != 1500*time.Millisecond ||
 		!m.nextPacket(false).Poll {
 		t.Errorf("the interval is %s, the detection time %s: %+v", m.transmitInterval(), m.detectionTime(), m)
 	}

@@ -70,7 +70,7 @@ func newOpenMessage(settings *model.BGPSession, path peerPath, restarted bool) (
 	}
 
 	options := []packet.OptionParameterInterface{packet.NewOptionParameterCapability(caps)}
-	return packet.NewBGPOpenMessage(twoOctetASN(settings.LocalASN), toSeconds(settings.Hold), path.routerID, options)
+	return packet.NewBGPOpenMessage(twoOctetASN(settings.LocalASN), toSeconds(settings.HoldTime), path.routerID, options)
 }
 
 // toSeconds converts a duration to whole seconds, capped to fit the 16-bit hold time field.
@@ -82,7 +82,7 @@ func negotiateParams(settings *model.BGPSession, path peerPath, peerOpen *packet
 		return nil, err
 	}
 
-	holdSeconds := min(toSeconds(settings.Hold), peerOpen.HoldTime)
+	holdSeconds := min(toSeconds(settings.HoldTime), peerOpen.HoldTime)
 	params := &sessionParams{
 		peerPath: path,
 		localASN: settings.LocalASN,

@@ -91,7 +91,7 @@ func (s *session) updatePeer(peer model.BGPPeer) {
 	s.mu.Lock()
 	old := s.peer.Session
 	s.peer = peer
-	s.needsReset = peer.Session.Negotiated() != s.settings.Negotiated()
+	s.needsReset = peer.Session.WithoutLocalTimers() != s.settings.WithoutLocalTimers()
 	s.mu.Unlock()
 
 	if old.ConnectRetry != peer.Session.ConnectRetry {

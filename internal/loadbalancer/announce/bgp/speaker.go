@@ -232,7 +232,7 @@ func (s *Speaker) stopOutdatedSessions(hasResetLock bool) {
 	for name, session := range s.sessions {
 		i := slices.IndexFunc(s.peers, func(peer model.BGPPeer) bool { return peer.Name == name })
 		removed := i < 0
-		if !removed && s.peers[i].Session.Negotiated() == session.settings.Negotiated() {
+		if !removed && s.peers[i].Session.WithoutLocalTimers() == session.settings.WithoutLocalTimers() {
 			session.updatePeer(s.peers[i])
 			continue
 		}

@@ -160,7 +160,7 @@ func mergePrefixRefs(claims []prefixRef) attrsHandle {
 		}
 		ad := claim.advertisement
 		attrs.localPref = max(attrs.localPref, ad.LocalPref)
-		attrs.asPathPrepends = max(attrs.asPathPrepends, ad.Prepend)
+		attrs.asPathPrepends = max(attrs.asPathPrepends, ad.ASPathPrependCount)
 		communities = append(communities, ad.Communities...)
 		largeCommunities = append(largeCommunities, ad.LargeCommunities...)
 	}

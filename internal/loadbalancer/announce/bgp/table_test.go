@@ -15,8 +15,9 @@ import (
 
 // A peer that takes changes at random times ends up with the table that a new session would get.
 func TestChangesAddUpToTheWholeTable(t *testing.T) {
-	advertisements := []*model.BGPAdvertisement{{Length4: 32}, {Length4: 30, Communities: []uint32{1}},
-		{Length4: 30, Communities: []uint32{2}, LocalPref: 7}}
+	advertisements := []*model.BGPAdvertisement{{AggregationLengthV4: 32},
+		{AggregationLengthV4: 30, Communities: []uint32{1}},
+		{AggregationLengthV4: 30, Communities: []uint32{2}, LocalPref: 7}}
 	for seed := range uint64(50) {
 		random, followed := rand.New(rand.NewPCG(seed, 0)), newPeerTable()
 		all, peer := newRouteSet(followed.adjustRoute), map[netip.Prefix]attrsHandle{}
@@ -26,8 +27,9 @@ func TestChangesAddUpToTheWholeTable(t *testing.T) {
 			var next []announce.Route
 			for _, ad := range advertisements {
 				if random.IntN(3) == 0 {
-					next = append(next, announce.Route{Prefix: netip.PrefixFrom(addr, ad.Length4).Masked(), Advertisement: ad,
-						Draining: draining})
+					next = append(next,
+						announce.Route{Prefix: netip.PrefixFrom(addr, ad.AggregationLengthV4).Masked(), Advertisement: ad,
+							Draining: draining})
 				}
 			}
 			all.setPlanned(addr, next, func(announce.Route) bool { return random.IntN(2) == 0 })

@@ -138,7 +138,7 @@ func TestTheShorterHoldTimeCounts(t *testing.T) {
 	for _, tt := range []struct{ hold, keepalive, theirs, wantHold, wantKeepalive time.Duration }{
 		{90, 30, 180, 90, 30}, {90, 30, 9, 9, 3}, {90, 2, 9, 9, 2}, {90, 30, 0, 0, 0}, {0, 0, 9, 0, 0}, {9, 0, 9, 9, 3},
 	} {
-		got, err := negotiateParams(&model.BGPSession{LocalASN: 1, Hold: tt.hold * time.Second,
+		got, err := negotiateParams(&model.BGPSession{LocalASN: 1, HoldTime: tt.hold * time.Second,
 			Keepalive: tt.keepalive * time.Second},
 			peerPath{}, &packet.BGPOpen{Version: 4, MyAS: 2, HoldTime: uint16(tt.theirs), ID: netip.MustParseAddr("192.0.2.1")})
 		if err != nil || got.holdTime != tt.wantHold*time.Second || got.keepalive != tt.wantKeepalive*time.Second {
@@ -157,7 +157,7 @@ func FuzzMessagesOfAPeer(f *testing.F) {
 		}
 		switch body := m.Body.(type) {
 		case *packet.BGPOpen:
-			agreed, err := negotiateParams(&model.BGPSession{LocalASN: 1, Hold: time.Minute}, peerPath{}, body)
+			agreed, err := negotiateParams(&model.BGPSession{LocalASN: 1, HoldTime: time.Minute}, peerPath{}, body)
 			if err == nil && (agreed.holdTime > time.Minute || agreed.keepalive > agreed.holdTime/3) {
 				t.Errorf("the timers are %s and %s", agreed.holdTime, agreed.keepalive)
 			}

@@ -53,7 +53,7 @@ const (
 type Config struct {
 	Node            model.Node              // only Name, Netns and Addrs are used
 	Commit          func(*nfnl.Batch) error // commits an nftables batch; nil if minato is not the node's Service proxy
-	Path            *pass.EgressPath
+	EgressPath      *pass.EgressPath
 	SendsHeartbeats bool // whether the node sends heartbeats, which DSR requires
 	// PredecessorDone is closed once the previous process has stopped serving the node. It is nil if there was none.
 	PredecessorDone <-chan struct{}
@@ -132,11 +132,11 @@ func New(cfg Config) (*Applier, error) {
 	// If the previous process has left rules, they still work, so other nodes may keep passing packets to this one.
 	a.hasInheritedRules = anyTableExists && a.unsupportedErr == nil
 	if a.hasInheritedRules {
-		cfg.Path.AdvertiseDSRSupport()
+		cfg.EgressPath.AdvertiseDSRSupport()
 	}
 
 	a.Reset()
-	cfg.Path.AddPortSource(a.portsToProbe)
+	cfg.EgressPath.AddPortSource(a.portsToProbe)
 	return a, nil
 }
 
@@ -187,7 +187,7 @@ func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.Se
 	if isFirstPlan {
 		// The ports that use DSR are now known, so the EgressPath can remove a previous process's rules if no port needs
 		// them.
-		a.cfg.Path.RequestCheck()
+		a.cfg.EgressPath.RequestCheck()
 	}
 
 	a.programErr = nil
@@ -196,7 +196,7 @@ func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.Se
 	}
 
 	if a.unsupportedErr == nil && a.programErr == nil {
-		a.cfg.Path.AdvertiseDSRSupport()
+		a.cfg.EgressPath.AdvertiseDSRSupport()
 	}
 	return nil, nil
 }
@@ -266,7 +266,7 @@ func (a *Applier) planChanges(next *model.Snapshot) {
 	a.plan.Diff(oldPlan, func(addr netip.Addr, _, _ *announce.Announcement) { changed[addr] = true })
 
 	// A change of nodes, interfaces, firewalls or qdiscs can affect every address.
-	obstacles := a.cfg.Path.Obstacles()
+	obstacles := a.cfg.EgressPath.Obstacles()
 	if a.plan.NodesChanged() || a.linksChanged || obstacles != a.obstacles {
 		a.obstacles = obstacles
 		for addr := range a.addresses {
@@ -335,10 +335,10 @@ func (a *Applier) selectPorts(family *familyState, announcement *announce.Announ
 			state.portsToProbe = append(state.portsToProbe, frontend.Addr)
 		}
 	}
-	a.cfg.Path.RequestCheck() // have the firewall probed for these ports
+	a.cfg.EgressPath.RequestCheck() // have the firewall probed for these ports
 
 	// Leave out the ports whose packets the node's firewall or qdisc would drop.
-	state.fallbackReason = a.obstacles.NodeWide
+	state.fallbackReason = a.obstacles.AllPorts
 	if state.fallbackReason != "" {
 		return state
 	}
@@ -424,5 +424,5 @@ func (a *Applier) DetectDrift(context.Context) (differs bool, err error) {
 		}
 		differs = differs || state.installedPorts == nil
 	}
-	return differs || a.linksChanged || a.obstacles != a.cfg.Path.Obstacles(), nil
+	return differs || a.linksChanged || a.obstacles != a.cfg.EgressPath.Obstacles(), nil
 }

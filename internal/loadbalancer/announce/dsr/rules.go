@@ -97,7 +97,7 @@ func (r ruleset) packetKinds() []packetKind {
 		servicePortOffset: portsOffset,
 		clientPortOffset:  portsOffset + 2,
 		loadClientAddr: func(dst nfnl.Reg) nfnl.Expr {
-			return nfnl.Payload(nfnl.TransportHeader, quoteOffset+header.Destination, header.AddrLen, dst)
+			return nfnl.Payload(nfnl.TransportHeader, quoteOffset+header.DestinationOffset, header.AddrLen, dst)
 		},
 	}
 	return []packetKind{segments, icmpErrors}
@@ -111,7 +111,7 @@ func (r ruleset) loadFrontend(kind packetKind) []nfnl.Expr {
 	header := r.family.Header()
 	return []nfnl.Expr{
 		header.LoadDestination(nfnl.R(0)),
-		nfnl.Payload(nfnl.TransportHeader, kind.servicePortOffset, 2, nfnl.R(header.Words)),
+		nfnl.Payload(nfnl.TransportHeader, kind.servicePortOffset, 2, nfnl.R(header.AddrRegisters)),
 	}
 }
 
@@ -121,10 +121,10 @@ func (r ruleset) passToNode(kind packetKind, mapName string, edit ...nfnl.Expr) 
 	header := r.family.Header()
 	// The lookup key is address . port . bucket, where the bucket is a hash of the client's address and port. Load these
 	// two into the bucket's register, and hash them in place.
-	bucketReg := nfnl.R(header.Words + 1)
+	bucketReg := nfnl.R(header.AddrRegisters + 1)
 	lookUpNode := []nfnl.Expr{
 		kind.loadClientAddr(bucketReg),
-		nfnl.Payload(nfnl.TransportHeader, kind.clientPortOffset, 2, bucketReg+nfnl.Reg(header.Words)),
+		nfnl.Payload(nfnl.TransportHeader, kind.clientPortOffset, 2, bucketReg+nfnl.Reg(header.AddrRegisters)),
 		nfnl.Hash(bucketReg, header.AddrLen+4, announce.NumBuckets),
 		nfnl.LookupMap(mapName, nfnl.R(0), nodeRegister),
 	}

@@ -12,7 +12,7 @@ import (
 // alive. It never reads a clock; callers pass in the time.
 type detector struct {
 	selfName        string
-	tieBreakerName  string                // the name of Config.Witness; empty if there is none
+	tieBreakerName  string                // the name of Config.TieBreaker; empty if there is none
 	peers           map[string]peerRecord // keyed by name
 	ownState        model.PeerState
 	recoveringSince time.Time // when this agent last came back after a stall or a partition
@@ -131,8 +131,8 @@ func (d *detector) evaluateMembership(now time.Time, members []Member) Membershi
 	}
 
 	membership := Membership{
-		WitnessReachable:   d.tieBreakerName == "" || now.Sub(d.peers[d.tieBreakerName].heardAt) <= tieBreakerTimeout,
-		SuspectsLocalFault: counts.missing > 0 && now.Sub(d.majorityLateAt) <= peerTimeout/2,
+		TieBreakerReachable: d.tieBreakerName == "" || now.Sub(d.peers[d.tieBreakerName].heardAt) <= tieBreakerTimeout,
+		SuspectsLocalFault:  counts.missing > 0 && now.Sub(d.majorityLateAt) <= peerTimeout/2,
 	}
 	// The result includes this agent, but not the tie-breaker, which announces nothing.
 	states[d.selfName] = d.ownState

@@ -49,7 +49,7 @@ func (s *story) are(v Membership, want string) {
 	for _, p := range v.Peers {
 		all = append(all, fmt.Sprintf("%s=%s", p.NodeName, [...]string{"fit", "new", "cut", "silent", "stopped"}[p.State]))
 	}
-	if !v.WitnessReachable {
+	if !v.TieBreakerReachable {
 		all = append(all, "off")
 	}
 	if got := strings.Join(all, " "); got != want {

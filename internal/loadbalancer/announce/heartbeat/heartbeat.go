@@ -4,8 +4,8 @@
 // Every agent sends a small UDP packet to every other agent, ten times a second. An agent that was heard before and
 // then sends nothing for 600 ms has failed. An agent is partitioned when it hears fewer than half of the agents that it
 // has heard before, counting itself. It then reports that state in its heartbeats and announces nothing. If the cluster
-// splits into two equal halves, the half that hears the tie-breaker (Config.Witness) continues. So at most one side of
-// a network partition announces, except that two equal halves without a tie-breaker both do.
+// splits into two equal halves, the half that hears the tie-breaker (Config.TieBreaker) continues. So at most one side
+// of a network partition announces, except that two equal halves without a tie-breaker both do.
 //
 // If only a node's agent has exited, the node's kernel answers with ICMP "port unreachable". Other nodes then take over
 // its addresses, but keep using its pods and the connections that it forwards.
@@ -100,9 +100,9 @@ type Member struct {
 // Membership is one agent's view of which agents are alive.
 type Membership struct {
 	Peers []model.Peer // sorted by name; includes the agent itself
-	// WitnessReachable is false if the tie-breaker has sent no heartbeat for 3 s. Everything on its side of the network
+	// TieBreakerReachable is false if the tie-breaker has sent no heartbeat for 3 s. Everything on its side of the network
 	// then counts as unreachable.
-	WitnessReachable bool
+	TieBreakerReachable bool
 	// SuspectsLocalFault is true if a peer has timed out while most peers' heartbeats are late. The fault is then probably
 	// in this node or its network, and not in that peer.
 	SuspectsLocalFault bool
@@ -110,7 +110,7 @@ type Membership struct {
 
 func (m Membership) equal(other Membership) bool {
 	return slices.Equal(m.Peers, other.Peers) &&
-		m.WitnessReachable == other.WitnessReachable &&
+		m.TieBreakerReachable == other.TieBreakerReachable &&
 		m.SuspectsLocalFault == other.SuspectsLocalFault
 }
 
@@ -120,9 +120,9 @@ type Config struct {
 	Key     []byte // the secret that all agents share, used to sign messages
 	Netns   netns.NS
 	Members func() []Member // returns all agents; may or may not include Self
-	// Witness is the tie-breaker: if the network splits into two equal halves, the half that hears it keeps announcing. It
-	// announces nothing itself. The field is zero if there is no tie-breaker, and in the tie-breaker's own Config.
-	Witness Member
+	// TieBreaker is the tie-breaker: if the network splits into two equal halves, the half that hears it keeps announcing.
+	// It announces nothing itself. The field is zero if there is no tie-breaker, and in the tie-breaker's own Config.
+	TieBreaker Member
 	// OnChange is called after every change of the Membership, never concurrently. It is nil for an agent that only sends.
 	OnChange func(Membership)
 }
@@ -248,7 +248,7 @@ func (h *Heartbeat) openSocket(ctx context.Context, now func() time.Time) (*net.
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.now = now
-	h.detector = newDetector(h.cfg.Self.Name, h.cfg.Witness.Name, now())
+	h.detector = newDetector(h.cfg.Self.Name, h.cfg.TieBreaker.Name, now())
 	return conn, nil
 }
 
@@ -276,8 +276,8 @@ func (h *Heartbeat) runRound(conn *net.UDPConn, sender packetSender) {
 	}
 
 	// The tie-breaker gets heartbeats too. Clip keeps append from writing into the slice that Members returned.
-	if h.cfg.Witness.Name != "" {
-		members = append(slices.Clip(members), h.cfg.Witness)
+	if h.cfg.TieBreaker.Name != "" {
+		members = append(slices.Clip(members), h.cfg.TieBreaker)
 	}
 	for _, member := range members {
 		if member.Name == h.cfg.Self.Name || !member.Addr.IsValid() {
@@ -400,5 +400,5 @@ func (h *Heartbeat) isMember(name string, addr netip.Addr) bool {
 		return false
 	}
 	matches := func(m Member) bool { return m.Name == name && m.Addr == addr }
-	return matches(h.cfg.Witness) || slices.ContainsFunc(h.cfg.Members(), matches)
+	return matches(h.cfg.TieBreaker) || slices.ContainsFunc(h.cfg.Members(), matches)
 }

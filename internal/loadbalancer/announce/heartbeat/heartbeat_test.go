@@ -46,7 +46,7 @@ func listenTo(t *testing.T, ns netns.NS, self Member, all []Member, witness Memb
 	t.Helper()
 	e := &ear{}
 	e.Heartbeat = New(Config{
-		Self: self, Key: key, Netns: ns, Members: func() []Member { return all }, Witness: witness,
+		Self: self, Key: key, Netns: ns, Members: func() []Member { return all }, TieBreaker: witness,
 		OnChange: func(m Membership) {
 			e.mu.Lock()
 			defer e.mu.Unlock()

@@ -169,7 +169,8 @@ func TestAnAddressIsAnnouncedOnlyWhereItsAdvertisementAllows(t *testing.T) {
 			return all.Edit(func(e *model.Editor) {
 				l := *all.LoadBalancing
 				l.Pools = slices.Clone(l.Pools)
-				l.Pools[0].Advertised, l.Pools[0].Advertisements = true, []model.L2Advertisement{{Interfaces: []string{link}}}
+				l.Pools[0].RestrictedByAdvertisements, l.Pools[0].L2Advertisements = true,
+					[]model.L2Advertisement{{Interfaces: []string{link}}}
 				e.SetLoadBalancing(&l)
 			})
 		}

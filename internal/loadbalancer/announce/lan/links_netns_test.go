@@ -42,7 +42,8 @@ func onlyAt(s *model.Snapshot, links ...string) *model.Snapshot {
 	return s.Edit(func(e *model.Editor) {
 		l := *s.LoadBalancing
 		l.Pools = slices.Clone(l.Pools)
-		l.Pools[0].Advertised, l.Pools[0].Advertisements = true, []model.L2Advertisement{{Interfaces: links}}
+		l.Pools[0].RestrictedByAdvertisements, l.Pools[0].L2Advertisements = true,
+			[]model.L2Advertisement{{Interfaces: links}}
 		e.SetLoadBalancing(&l)
 	})
 }

@@ -42,7 +42,7 @@ type Config struct {
 	Commit func(*nfnl.Batch) error // commits an nftables batch; nil if minato is not the node's Service proxy
 	// SetSupportsDSR tells the other nodes whether they may pass packets to this one. It is nil if heartbeats are off.
 	SetSupportsDSR func(bool)
-	// OnObstacleChange is called when Obstacles.NodeWide changes. It may be nil.
+	// OnObstacleChange is called when Obstacles.AllPorts changes. It may be nil.
 	OnObstacleChange func(obstacle string)
 	Log              *slog.Logger
 }
@@ -50,7 +50,7 @@ type Config struct {
 // Obstacles lists the firewall and qdisc problems that would make the node drop the packets that it forwards to other
 // nodes. Each is a message for the user that includes a fix. Obstacles is immutable.
 type Obstacles struct {
-	NodeWide string // a problem that affects all ports; empty if there is none
+	AllPorts string // a problem that affects all ports; empty if there is none
 	byPort   map[portKey]string
 }
 
@@ -67,7 +67,7 @@ func portKeyOf(addr netip.AddrPort) portKey {
 
 // ForPort explains why the node would drop forwarded packets to one TCP port, or returns "" if it would not.
 func (o *Obstacles) ForPort(addr netip.AddrPort) string {
-	return cmp.Or(o.NodeWide, o.byPort[portKeyOf(addr)])
+	return cmp.Or(o.AllPorts, o.byPort[portKeyOf(addr)])
 }
 
 // EgressPath checks that the node's firewall and qdiscs let out the packets that DSR and the relay forward to other
@@ -130,7 +130,7 @@ func (p *EgressPath) AdvertiseDSRSupport() {
 // publishDSRSupportLocked tells the other nodes whether this node supports DSR now. The caller must hold p.mu.
 func (p *EgressPath) publishDSRSupportLocked() {
 	if p.cfg.SetSupportsDSR != nil {
-		p.cfg.SetSupportsDSR(p.isDSRReady && p.obstacles.NodeWide == "")
+		p.cfg.SetSupportsDSR(p.isDSRReady && p.obstacles.AllPorts == "")
 	}
 }
 
@@ -147,14 +147,14 @@ func (p *EgressPath) setObstacles(obstacles *Obstacles) {
 	defer p.mu.Unlock()
 
 	old := p.obstacles
-	if obstacles.NodeWide == old.NodeWide && maps.Equal(obstacles.byPort, old.byPort) {
+	if obstacles.AllPorts == old.AllPorts && maps.Equal(obstacles.byPort, old.byPort) {
 		return
 	}
 
 	p.obstacles = obstacles
 	p.publishDSRSupportLocked()
-	if p.cfg.OnObstacleChange != nil && obstacles.NodeWide != old.NodeWide {
-		p.cfg.OnObstacleChange(obstacles.NodeWide)
+	if p.cfg.OnObstacleChange != nil && obstacles.AllPorts != old.AllPorts {
+		p.cfg.OnObstacleChange(obstacles.AllPorts)
 	}
 }
 
@@ -172,7 +172,7 @@ func (p *EgressPath) Run(ctx context.Context) error {
 		}
 
 		// Wait for either the timer or a request. The other channel is set to nil, which disables its case above.
-		inUse := p.Check()
+		inUse := p.UpdateObstacles()
 		if inUse {
 			tick = time.After(checkInterval)
 			requests = nil
@@ -183,9 +183,9 @@ func (p *EgressPath) Run(ctx context.Context) error {
 	}
 }
 
-// Check probes the firewall and qdiscs for the ports of all port sources, and updates Obstacles. If there are no such
-// ports, it removes this package's nftables rules and returns false.
-func (p *EgressPath) Check() (inUse bool) {
+// UpdateObstacles probes the firewall and qdiscs for the ports of all port sources, and updates Obstacles. If there are
+// no such ports, it removes this package's nftables rules and returns false.
+func (p *EgressPath) UpdateObstacles() (inUse bool) {
 	p.checkMu.Lock()
 	defer p.checkMu.Unlock()
 
@@ -248,13 +248,13 @@ func (p *EgressPath) findObstacles(allPorts []netip.AddrPort) (*Obstacles, error
 		// Report a node-wide problem only if all ports are blocked. Otherwise one Service with a blocked port would disable
 		// forwarding for all other Services.
 		if len(dropped) == len(ports) {
-			obstacles.NodeWide = cmp.Or(obstacles.NodeWide, firewallObstacle(link, dropped[0]))
+			obstacles.AllPorts = cmp.Or(obstacles.AllPorts, firewallObstacle(link, dropped[0]))
 		}
 	}
 
 	// Only one node-wide obstacle is reported, and the firewall's takes precedence.
 	qdiscObstacle, err := p.ensureFQWorkaround(usedLinks)
-	obstacles.NodeWide = cmp.Or(obstacles.NodeWide, qdiscObstacle)
+	obstacles.AllPorts = cmp.Or(obstacles.AllPorts, qdiscObstacle)
 	return obstacles, err
 }
 

@@ -57,8 +57,8 @@ type Config struct {
 	Netns netns.NS
 	// Addr is the node's own address. Only packets that arrive on its interface are relayed, which excludes those from
 	// pods.
-	Addr netip.Addr
-	Path *pass.EgressPath
+	Addr       netip.Addr
+	EgressPath *pass.EgressPath
 	// HasPredecessor is true if this process replaces a running agent. The node has then observed every address move.
 	HasPredecessor bool
 	Warn           func(services []model.ServiceName, text string) // records an Event; must not block
@@ -94,7 +94,7 @@ func New(cfg Config) (*Relay, error) {
 		movedAddrs:         map[netip.Addr]*movedAddress{},
 		hasInheritedTables: true,
 	}
-	cfg.Path.AddPortSource(r.relayedPorts)
+	cfg.EgressPath.AddPortSource(r.relayedPorts)
 	return r, nil
 }
 
@@ -149,7 +149,7 @@ func (r *Relay) planChanges(next *model.Snapshot) {
 	}
 
 	plan := r.plan.Next(next)
-	obstacles := r.cfg.Path.Obstacles()
+	obstacles := r.cfg.EgressPath.Obstacles()
 	// If no agent was running before this process, addresses may have moved without this node noticing.
 	coldStart := r.hasInheritedTables && !r.cfg.HasPredecessor
 
@@ -190,7 +190,7 @@ func (r *Relay) planChanges(next *model.Snapshot) {
 // guessLastAnnouncer adds to an address's history the node that probably announced it while this node was down or not
 // yet in the cluster. That is the node that comes second in the election.
 func (r *Relay) guessLastAnnouncer(announcement *announce.Announcement) {
-	runnerUp := announcement.RunnerUp()
+	runnerUp := announcement.RunnerUpNode()
 	if runnerUp == "" {
 		return
 	}
@@ -252,7 +252,7 @@ func (r *Relay) planAddress(snapshot *model.Snapshot, addr netip.Addr, announcem
 			moved.tcpPorts = append(moved.tcpPorts, frontend.Addr)
 		}
 	}
-	r.cfg.Path.RequestCheck()
+	r.cfg.EgressPath.RequestCheck()
 
 	// After a change of the order, give the other nodes time to compute the same order before any connection is reset.
 	order := moved.history.relayOrder(snapshot.Peers, r.suspectNodes)
@@ -277,8 +277,8 @@ func (r *Relay) planAddress(snapshot *model.Snapshot, addr netip.Addr, announcem
 // findObstacle explains why the node's firewall or qdisc drops relayed packets to any of the ports, or returns "".
 // canRelay is false if they block all relayed traffic.
 func (r *Relay) findObstacle(ports []netip.AddrPort) (obstacle string, canRelay bool) {
-	if r.obstacles.NodeWide != "" {
-		return r.obstacles.NodeWide, false
+	if r.obstacles.AllPorts != "" {
+		return r.obstacles.AllPorts, false
 	}
 
 	canRelay = len(ports) == 0 // an address without TCP ports only relays UDP

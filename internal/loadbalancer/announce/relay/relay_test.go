@@ -74,7 +74,7 @@ func (l link) announcedBy(name string, node1 model.PeerState) *model.Snapshot {
 			Slices: []*model.BackendSlice{{IPv6: l.vip.Is6(), Backends: []model.Backend{endpoint}}},
 		})
 		for i, n := range []string{"node1", "node2"} {
-			e.SetNode(&model.Node{Name: n, Ready: true, NoLoadBalancers: n != name, Addrs: []netip.Addr{
+			e.SetNode(&model.Node{Name: n, Ready: true, ExcludedFromLoadBalancers: n != name, Addrs: []netip.Addr{
 				netip.MustParseAddr(fmt.Sprint("192.0.2.1", i+1)), netip.MustParseAddr(fmt.Sprint("2001:db8::1", i+1)),
 			}})
 		}
@@ -127,7 +127,7 @@ func (l link) relayOn(t *testing.T, node Config) *Relay {
 	}
 	t.Cleanup(func() { path.Close() })
 
-	node.Path = path
+	node.EgressPath = path
 	r, err := New(node)
 	if err != nil {
 		t.Fatal(err)

@@ -109,7 +109,7 @@ var (
 func lookupExprs(header nfnl.Header, set string) []nfnl.Expr {
 	exprs := []nfnl.Expr{header.LoadDestination(keyRegister)}
 	if keyHasPortOrIndex(set) {
-		exprs = append(exprs, nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(header.Words))) // the destination port
+		exprs = append(exprs, nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(header.AddrRegisters))) // the destination port
 	}
 	if !mapsToNode(set) {
 		return append(exprs, nfnl.Lookup(set, keyRegister))

@@ -53,9 +53,9 @@ type Config struct {
 	Collectors   []prometheus.Collector
 	MetricsAddrs []netip.Addr
 	MetricsPort  uint16
-	// BindEagerly opens a port within milliseconds after another process releases it. Set it only when replacing
+	// PollBusyPorts opens a port within milliseconds after another process releases it. Set it only when replacing
 	// kube-proxy. Otherwise the Server would take over kube-proxy's ports whenever kube-proxy restarts.
-	BindEagerly bool
+	PollBusyPorts bool
 	// SkipServicePorts leaves each healthCheckNodePort to another Service proxy.
 	SkipServicePorts bool
 	// CheckReady is an additional readiness check: /readyz fails if it returns an error. It may be nil.
@@ -128,7 +128,7 @@ func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 			continue
 		}
 		// Only lower the endpoint count. New endpoints are counted in Publish, after they have been programmed.
-		lowered := check.Min(*p.check.Load())
+		lowered := check.WithMinEndpoints(*p.check.Load())
 		p.check.Store(&lowered)
 	}
 	return nil
@@ -206,7 +206,7 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 			if p != nil {
 				continue
 			}
-			check.IPv4, check.IPv6 = 0, 0
+			check.NumIPv4Endpoints, check.NumIPv6Endpoints = 0, 0
 		}
 
 		if p == nil {
@@ -223,8 +223,8 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	return errors.Join(errs...)
 }
 
-// addPort opens the health check port of a Service. If the port is in use and BindEagerly is set, it keeps retrying in
-// the background. After any other failure the port is not added to s.ports, so the next Publish tries again.
+// addPort opens the health check port of a Service. If the port is in use and PollBusyPorts is set, it keeps retrying
+// in the background. After any other failure the port is not added to s.ports, so the next Publish tries again.
 func (s *Server) addPort(name model.ServiceName, number uint16) *servicePort {
 	p := &servicePort{number: number}
 	p.check.Store(new(health.Check))
@@ -255,7 +255,7 @@ func (s *Server) openWhenFree(name model.ServiceName, p *servicePort) {
 
 // shouldWaitForPort reports whether a port that failed to open with err should be polled until it is free.
 func (s *Server) shouldWaitForPort(err error) bool {
-	return s.cfg.BindEagerly && errors.Is(err, syscall.EADDRINUSE)
+	return s.cfg.PollBusyPorts && errors.Is(err, syscall.EADDRINUSE)
 }
 
 // retryOpen tries once more to open a port that was in use. It reports whether another attempt is needed.

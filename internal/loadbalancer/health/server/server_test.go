@@ -104,7 +104,7 @@ func (w *world) update(edit func(*model.Editor)) {
 	defer cancel()
 	if err := w.board.Wait(ctx, func(entries []status.Entry) bool {
 		for _, e := range entries {
-			if e.Component == "health" && e.Seen == next.Revision {
+			if e.Component == "health" && e.AttemptedRevision == next.Revision {
 				return true
 			}
 		}
@@ -203,7 +203,7 @@ func TestTheLoopbackAnswersIfItAnswersNodePorts(t *testing.T) {
 	w.expect("[::1]:30081", "/healthz", `503 weight "0"`)
 	w.update(func(e *model.Editor) {
 		e.SetNode(&model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(addr4)},
-			NodePorts: []netip.Prefix{netip.MustParsePrefix(addr4 + "/32")}})
+			NodePortCIDRs: []netip.Prefix{netip.MustParsePrefix(addr4 + "/32")}})
 	})
 	w.expect(addr4+":30081", "/healthz", `200 weight "1"`)
 	if r, err := w.get("127.0.0.1:30081", "/healthz"); err == nil {
@@ -358,7 +358,7 @@ func (w *world) becomes(at, path string, want int) {
 func TestHealthChecksAreAnsweredWhereNodePortsAre(t *testing.T) {
 	w := newWorld(t, 0)
 	node := &model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(addr4), netip.MustParseAddr(addr6)},
-		NodePorts: []netip.Prefix{netip.MustParsePrefix("172.30.0.0/16"), netip.MustParsePrefix("fd01::/16")}}
+		NodePortCIDRs: []netip.Prefix{netip.MustParsePrefix("172.30.0.0/16"), netip.MustParsePrefix("fd01::/16")}}
 	w.update(func(e *model.Editor) {
 		e.SetNode(node)
 		e.SetService(balanced("web", 30081, "10.244.1.2"))

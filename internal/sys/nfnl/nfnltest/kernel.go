@@ -101,13 +101,13 @@ func (k *Kernel) applyBatch(b *nfnl.Batch, fault Fault) error {
 
 	switch fault {
 	case FaultRefused:
-		return &nfnl.Error{Errno: unix.ENOMEM, Index: -1, Message: "fault on purpose"}
+		return &nfnl.Error{Errno: unix.ENOMEM, MessageIndex: -1, Message: "fault on purpose"}
 	case FaultRequestLost:
 		return nfnl.ErrUnknownOutcome
 	}
 
 	if e := b.ExpectedGeneration(); e != 0 && e != k.generation {
-		return &nfnl.Error{Errno: nfnl.ErrGenerationMismatch, Index: -1, Message: "commit"}
+		return &nfnl.Error{Errno: nfnl.ErrGenerationMismatch, MessageIndex: -1, Message: "commit"}
 	}
 
 	before := k.copyTables()
@@ -117,7 +117,7 @@ func (k *Kernel) applyBatch(b *nfnl.Batch, fault Fault) error {
 	for m := range b.Messages() {
 		if errno := k.applyMessage(m); errno != 0 {
 			k.tables = before
-			return &nfnl.Error{Errno: errno, Index: i, Message: fmt.Sprintf("operation %d", m.Op)}
+			return &nfnl.Error{Errno: errno, MessageIndex: i, Message: fmt.Sprintf("operation %d", m.Op)}
 		}
 		i++
 	}
