@@ -49,7 +49,7 @@ func (c Code) Findings(texts ...string) (findings Findings) {
 	return findings
 }
 
-// AlsoInReplacedIf returns a copy of f with Shared set to the given value.
+// AlsoInReplacedIf returns a copy of f with AlsoInReplaced set to the given value.
 func (f Finding) AlsoInReplacedIf(shared bool) Finding {
 	f.AlsoInReplaced = shared
 	return f

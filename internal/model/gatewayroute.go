@@ -141,7 +141,7 @@ type RouteBackend struct {
 	Policy   *RoutePolicy // the backend's own filters, applied after the rule's; may be nil
 }
 
-// RouteMirror is a backend that receives a copy of Weight out of every Total requests.
+// RouteMirror is a backend that receives a copy of Weight out of every WeightTotal requests.
 type RouteMirror struct {
 	Backend             RouteBackend
 	Weight, WeightTotal int

@@ -41,7 +41,7 @@ type UnsupportedRule struct {
 type PolicyRule struct {
 	Peers []PolicyPeer
 	Ports []PolicyPort
-	// AddedByMinato is true if the user did not write the rule; netpol.ProxyListeners.Expand added it.
+	// AddedByMinato is true if the user did not write the rule; netpol.ProxyListeners.AddListenerRules added it.
 	AddedByMinato bool
 	// AllowsOnlySomeRequests is true if the rule allows only some requests on a matching connection, like Cilium's HTTP
 	// rules.

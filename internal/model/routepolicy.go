@@ -163,7 +163,7 @@ type Mirror struct {
 	Path                Template // includes the query; empty means the path that the backend gets
 	Host                string   // the Host header; empty means the one that the backend gets
 	WithoutBody         bool
-	Weight, WeightTotal int // the fraction Weight/Total is mirrored; everything if Total is 0
+	Weight, WeightTotal int // the fraction Weight/WeightTotal is mirrored; everything if WeightTotal is 0
 }
 
 // CookieAffinity uses a cookie to send all requests of a client to the same backend.

@@ -10,7 +10,7 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// Conversion is the result of converting one API object. Convert and Deleted return one.
+// Conversion is the result of converting one API object. Convert and DeletionOf return one.
 type Conversion[T any] struct {
 	name     model.ObjectName
 	value    T

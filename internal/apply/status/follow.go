@@ -12,8 +12,8 @@ type Source interface {
 	Subscribe() (changed <-chan struct{}, cancel func())
 }
 
-// Follow passes each new revision of s to Publish, which keeps Entry.BehindSince up to date. It runs until ctx is
-// canceled.
+// Follow passes each new revision of s to SetLatestRevision, which keeps Entry.BehindSince up to date. It runs until
+// ctx is canceled.
 func (b *Board) Follow(ctx context.Context, s Source) error {
 	changed, cancel := s.Subscribe()
 	defer cancel()

@@ -23,7 +23,7 @@ type Entry struct {
 	Failures          int       `json:"failures,omitempty"`
 	// Note warns about a requested feature that the component cannot provide. The component still counts as healthy.
 	Note string `json:"note,omitempty"`
-	// BehindSince is when Applied fell behind the published revision. It is zero if the component is up to date.
+	// BehindSince is when AppliedRevision fell behind the published revision. It is zero if the component is up to date.
 	BehindSince time.Time `json:"behindSince,omitzero"`
 }
 
@@ -31,7 +31,7 @@ type Entry struct {
 type Board struct {
 	mu             sync.Mutex
 	entries        map[entryKey]*Entry
-	latestRevision uint64        // from the last call to Publish
+	latestRevision uint64        // from the last call to SetLatestRevision
 	changed        chan struct{} // created by Wait; closed and cleared when an entry is updated
 
 	findingsByObserver map[string][]Observation

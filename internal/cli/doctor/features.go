@@ -42,7 +42,7 @@ func evaluateFeatures(s System, probed []Feature) (Finding, error) {
 		switch {
 		case f.Err == nil:
 			working = append(working, f.Name)
-		case f.ImpactIfMissing != "": // only optional features have an Impact
+		case f.ImpactIfMissing != "": // only optional features set ImpactIfMissing
 			missingOptional = append(missingOptional, f)
 		case errors.Is(f.Err, unix.EPERM): // without permission, the probe says nothing about the kernel
 			return Finding{}, f.Err

@@ -143,7 +143,7 @@ func probeServiceRules(c *nfnl.Conn, families []*rules.Family) (features []Featu
 		table.AddSampleClasses(b)
 	}
 
-	// Stop if a required module is missing. Only optional modules have an Impact.
+	// Stop if a required module is missing. Only optional modules set ImpactIfMissing.
 	if slices.ContainsFunc(features, func(f Feature) bool { return f.ImpactIfMissing == "" }) {
 		return features
 	}

@@ -139,7 +139,7 @@ func (n *Network) Run(ctx context.Context, report func([]HostProblem)) error {
 	}
 }
 
-// Reconcile runs all steps once, without waiting for an event. Failures are reported by Findings.
+// Reconcile runs all steps once, without waiting for an event. Failures are reported by HostProblems.
 func (n *Network) Reconcile(ctx context.Context) error {
 	n.reconcile(ctx, allChanged)
 	return ctx.Err()

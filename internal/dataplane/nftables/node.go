@@ -18,7 +18,7 @@ type NodePlan struct {
 	InsideCIDRs   []netip.Prefix
 	PodInterfaces model.InterfaceMatcher
 
-	// NodeIPv4 and Source6 are the node's own addresses. They answer pings to LoadBalancer IPs. They are also the source
+	// NodeIPv4 and NodeIPv6 are the node's own addresses. They answer pings to LoadBalancer IPs. They are also the source
 	// of masqueraded connections over the pod interfaces of `minato up`, which have only link-local addresses.
 	NodeIPv4, NodeIPv6 netip.Addr
 	// SNATInsideToNodeIP makes masqueraded connections to InsideCIDRs use the node's own IP as their source, instead of

@@ -51,7 +51,7 @@ func (b *planBuilder) newWeightedPool(key PoolKey, shares []model.ShareSelection
 	}
 
 	pool.Endpoints = slices.SortedFunc(maps.Keys(slotCounts), netip.AddrPort.Compare)
-	// With a single share, every endpoint has exactly one slot, so pool.Slots stays nil.
+	// With a single share, every endpoint has exactly one slot, so pool.SlotsPerEndpoint stays nil.
 	if len(shares) > 1 {
 		for _, e := range pool.Endpoints {
 			pool.SlotsPerEndpoint = append(pool.SlotsPerEndpoint, slotCounts[e])

@@ -40,7 +40,7 @@ type Prefetch struct {
 type ServeStale struct {
 	MaxAge            time.Duration // how long after expiry an answer may be served; 0 disables stale answers
 	TryUpstreamsFirst bool          // try the upstreams first, instead of serving a stale answer immediately
-	VerifyTimeout     time.Duration // with Verify, how long clients wait for the upstreams; 0 means no limit
+	VerifyTimeout     time.Duration // with TryUpstreamsFirst, how long clients wait for the upstreams; 0 means no limit
 	TTL               time.Duration // TTL of the records in a stale answer
 	RecheckInterval   time.Duration // delay after a failed refresh before the next attempt
 	PreferPositive    bool          // do not replace a positive answer with a negative one

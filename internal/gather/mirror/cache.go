@@ -12,8 +12,8 @@ import (
 // requestTimeout keeps an API that never answers from blocking a reader forever.
 const requestTimeout = 30 * time.Second
 
-// responseCache is an http.RoundTripper that caches the responses to GET requests for up to MaxAge. It also caches
-// "forbidden" and "not found", but no other errors.
+// responseCache is an http.RoundTripper that caches the responses to GET requests for up to ResponseCacheTTL. It also
+// caches "forbidden" and "not found", but no other errors.
 type responseCache struct {
 	next http.RoundTripper
 
@@ -33,7 +33,7 @@ func (c *responseCache) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	c.mu.Lock()
-	// All entries expire together: the whole cache is emptied once it is MaxAge old.
+	// All entries expire together: the whole cache is emptied once it is ResponseCacheTTL old.
 	if time.Since(c.resetAt) >= ResponseCacheTTL {
 		c.resetAt = time.Now()
 		c.responses = map[string]cachedResponse{}

@@ -155,7 +155,7 @@ func (m *Mirror) sortedStores() []*store {
 }
 
 // storeFor returns the store for a kind and namespace. It starts the store on first use, and waits for the initial
-// list. A forbidden list is retried after MaxAge; any other failed list is retried at the next call.
+// list. A forbidden list is retried after ResponseCacheTTL; any other failed list is retried at the next call.
 func (m *Mirror) storeFor(ctx context.Context, k source.Kind, namespace string) (*store, error) {
 	key := resourceScope{k.Resource, namespace}
 	m.mu.Lock()
@@ -186,7 +186,7 @@ func (m *Mirror) runStore(c *store) {
 		c.keepUpToDate(m.ctx)
 		return
 	case apierrors.IsForbidden(c.firstListErr):
-		// Keep the failed store for MaxAge, so that callers get the error without asking the API again.
+		// Keep the failed store for ResponseCacheTTL, so that callers get the error without asking the API again.
 		close(c.firstListDone)
 		_ = wake.Sleep(m.ctx, ResponseCacheTTL) // remove the store afterwards, even if ctx was canceled
 	default:

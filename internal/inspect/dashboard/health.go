@@ -20,7 +20,8 @@ type Health struct {
 	Findings []Finding `json:"findings,omitempty"`
 }
 
-// Finding is one finding about an object. If Broken is false, the configuration looks like a mistake but may work.
+// Finding describes what is wrong with an object. If Broken is false, the configuration looks like a mistake but may
+// work.
 type Finding struct {
 	Reason string `json:"reason"`
 	Advice string `json:"advice,omitempty"` // the check's first suggestion

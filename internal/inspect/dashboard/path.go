@@ -14,10 +14,10 @@ import (
 // These limit how many nodes and endpoints one Step shows. Explanation.Text has the complete lists.
 const (
 	maxPlaces = 3
-	maxStops  = 3 // per Place
+	maxStops  = 3 // per NodeGroup
 )
 
-// Outcome says what happens to a connection at a Stop or a Place.
+// Outcome says what happens to a connection at a Stop or a NodeGroup.
 type Outcome string
 
 // The outcomes.

@@ -62,8 +62,8 @@ func (r *Result) RecordMissingFact(unknown model.Finding) {
 	r.MissingFact = cmp.Or(r.MissingFact, unknown)
 }
 
-// ClearMissingFact clears r.Unknown once a probe has shown the real verdict. If the verdict is "delivered", the text
-// stays in r.Doubt, because the missing fact may explain why some probes failed.
+// ClearMissingFact clears r.MissingFact once a probe has shown the real verdict. If the verdict is "delivered", the
+// text stays in r.Doubt, because the missing fact may explain why some probes failed.
 func (r *Result) ClearMissingFact() {
 	if r.Fix == r.MissingFact.Fix {
 		r.Fix = ""

@@ -186,7 +186,7 @@ type Request struct {
 	RewrittenPath string            `json:"-"` // the path sent to backends, if the rule rewrites it
 	Ingress       model.IngressName `json:"-"` // the Ingress that defines Route, for the dashboard
 	IsTraefik     bool              `json:"-"`
-	// Source and Field locate Route in its manifest. They are only set for Traefik routes.
+	// Source and ManifestField locate Route in its manifest. They are only set for Traefik routes.
 	Source        model.ObjectRef `json:"-"`
 	ManifestField string          `json:"-"`
 }
@@ -213,7 +213,7 @@ func (r Result) Headline() string {
 	return r.CalculatedHeadline()
 }
 
-// CalculatedHeadline is like Headline, but ignores Doubt and Unknown.
+// CalculatedHeadline is like Headline, but ignores Doubt and MissingFact.
 func (r Result) CalculatedHeadline() string {
 	// Mention the node if the verdict depends on the router's choice. r is a copy, so clearing BGP only stops the
 	// recursion.

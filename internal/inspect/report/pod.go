@@ -178,7 +178,7 @@ type AdvertisingNode struct {
 
 // The names of the /inspect/NAME requests about a node. Only an agent that runs the proxy component answers them.
 const (
-	InspectMachine = "machine" // returns a Machine
+	InspectMachine = "machine" // returns a NodeNetwork
 	// InspectKernel returns an explain.KernelState. Its parameters are scope, address, protocol, nodePort and client.
 	InspectKernel  = "kernel"
 	InspectListens = "listens" // returns whether a socket listens, given the parameters address and protocol

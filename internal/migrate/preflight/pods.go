@@ -52,7 +52,7 @@ func checkPods(c *checker, component Component) {
 }
 
 // IsWorkloadDown reports whether a workload is not installed, or has stuck pods and no running pod. workload is
-// AgentName or DNSName.
+// AgentName or DNSWorkloadName.
 func (c *Cluster) IsWorkloadDown(workload string) bool {
 	if workload == AgentName && len(c.Agents()) == 0 {
 		return true

@@ -60,7 +60,7 @@ type Implementation struct {
 	State     string    `json:"state"`
 }
 
-// Finding is a finding: a fact about the cluster that affects the migration.
+// Finding is a fact about the cluster that affects the migration.
 type Finding struct {
 	Level     Level     `json:"level"`
 	Component Component `json:"component"`

@@ -93,7 +93,7 @@ type Labels struct {
 	AppNameHint string
 }
 
-// selectsOtherApp reports whether a requirement asks for an application whose name does not contain l.Product.
+// selectsOtherApp reports whether a requirement asks for an application whose name does not contain l.AppNameHint.
 func (l Labels) selectsOtherApp(r model.Requirement) bool {
 	if l.AppNameHint == "" || len(r.Values) == 0 || isPseudoLabel(r.Key) {
 		return false

@@ -100,7 +100,7 @@ func (x *exchange) backendForAffinityCookie() *table.Backend {
 		return nil
 	}
 
-	// Backends after the first are canaries. IgnoreInCanary exempts them from session affinity.
+	// Backends after the first are canaries. NoCookieForCanary exempts them from session affinity.
 	backends := x.rule.Backends
 	if x.policy.Affinity.NoCookieForCanary && len(backends) > 1 {
 		backends = backends[:1]

@@ -30,7 +30,7 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Config configures a Server. All fields except Sockets are required.
+// Config configures a Server. All fields except HandoverSockets are required.
 type Config struct {
 	Netns           netns.NS
 	HandoverSockets *handover.Set

@@ -18,7 +18,7 @@ import (
 type RetryPolicy struct {
 	Deadline       time.Time          // for all attempts together; zero means no limit
 	AttemptTimeout time.Duration      // for each attempt; 0 means no limit
-	Retry          *model.RetryPolicy // overrides Preference.MaxAttempts; may be nil
+	Retry          *model.RetryPolicy // overrides EndpointPreference.MaxAttempts; may be nil
 }
 
 var errRetryStatus = errors.New("the status of the response asks for another attempt")

@@ -155,7 +155,7 @@ func (s *Server) handleFlows(ctx context.Context, q controlsocket.Query, w io.Wr
 		return err
 	}
 
-	// End the list with an EventEnd record. If there were no flows, the CLI prints the record's Reason instead.
+	// End the list with an EventEndOfFlows record. If there were no flows, the CLI prints the record's Reason instead.
 	svc := p.Node.Snapshot().Service(filter)
 	return json.NewEncoder(w).Encode(flows.Flow{Event: report.EventEndOfFlows, Reason: printer.EmptyListMessage(svc)})
 }

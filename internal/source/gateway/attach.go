@@ -64,7 +64,7 @@ func (j *resolveJob) resolveRoute() (*model.Route, []model.ObjectRef) {
 		return route, nil
 	}
 
-	// With TakeOverAll, minato also analyzes the routes of other controllers, but checks them less strictly.
+	// With AnalyzeAllGateways, minato also analyzes the routes of other controllers, but checks them less strictly.
 	isMinatoParent := func(p model.RouteParent) bool { return isMinatoGateway(j.snapshot.Gateway(p.Gateway)) }
 	j.isForOtherController = j.AnalyzeAllGateways && !slices.ContainsFunc(route.Parents, isMinatoParent)
 

@@ -139,7 +139,7 @@ func (j *resolveJob) resolveGateway() *model.Gateway {
 		return g
 	}
 
-	// With TakeOverAll, minato also analyzes the Gateways of other controllers, but checks them less strictly.
+	// With AnalyzeAllGateways, minato also analyzes the Gateways of other controllers, but checks them less strictly.
 	j.isForOtherController = j.AnalyzeAllGateways && !isMinatoGateway(g)
 	refusal := j.readGatewaySettings(g, class)
 	gatewayListeners := j.resolveListeners(g, listenerSets, refusal)

@@ -370,7 +370,7 @@ type resolveJob struct {
 	graph    *Graph
 	snapshot *model.GatewayAPI
 
-	// isForOtherController is set with TakeOverAll if the object belongs to another controller. That controller may
+	// isForOtherController is set with AnalyzeAllGateways if the object belongs to another controller. That controller may
 	// support settings that minato rejects.
 	isForOtherController bool
 }

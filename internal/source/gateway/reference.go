@@ -46,7 +46,7 @@ func (j *resolveJob) isGranted(group string, from, to model.ObjectRef) bool {
 }
 
 // lookupCertificate returns the certificate in a Secret. A problem has the condition reason invalidReason, unless a
-// ReferenceGrant is missing. With TakeOverAll, a missing certificate is no problem, so both results may be nil.
+// ReferenceGrant is missing. With AnalyzeAllGateways, a missing certificate is no problem, so both results may be nil.
 func (j *resolveJob) lookupCertificate(from model.ObjectRef, api v1.SecretObjectReference,
 	invalidReason string) (*model.Certificate, *problem) {
 	kind := qualifiedKind(stringOr(api.Group, ""), stringOr(api.Kind, KindSecret))
@@ -81,8 +81,8 @@ func (j *resolveJob) lookupCAs(refs []v1.ObjectReference,
 	return der, usable, unresolved
 }
 
-// lookupCAConfigMap returns the CA certificates in one ConfigMap. With TakeOverAll, a missing ConfigMap is no problem,
-// so both results may be nil.
+// lookupCAConfigMap returns the CA certificates in one ConfigMap. With AnalyzeAllGateways, a missing ConfigMap is no
+// problem, so both results may be nil.
 func (j *resolveJob) lookupCAConfigMap(to model.ObjectRef, wrongKindReason string) ([][]byte, *problem) {
 	const invalid = v1.ListenerReasonInvalidCACertificateRef
 	if to.Kind != KindConfigMap {

@@ -70,8 +70,8 @@ func checkPeer(conn *net.UnixConn) error {
 	return nil
 }
 
-// Pipe relays between the given streams and this container's control socket, until one side ends. It writes Greeting to
-// out first.
+// Pipe relays between the given streams and this container's control socket, until one side ends. It writes
+// PipeGreeting to out first.
 func Pipe(ctx context.Context, in io.Reader, out io.Writer) error {
 	conn, err := net.DialUnix("unix", nil, containerSocket())
 	if err == nil {

@@ -90,7 +90,7 @@ type Backend struct {
 }
 
 // To reach the control socket of a pod, a client executes PodBinary with PodFlag in the pod's container. That process
-// connects to the socket, writes Greeting, and then relays between the socket and its stdin and stdout.
+// connects to the socket, writes PipeGreeting, and then relays between the socket and its stdin and stdout.
 const (
 	PodBinary    = "/minato-agent"
 	PodFlag      = "control"

@@ -11,7 +11,8 @@ import (
 	"strings"
 )
 
-// probeMessage is one line of the response to POST /probe. Progress messages come first, and the last line has End set.
+// probeMessage is one line of the response to POST /probe. Progress messages come first, and the last line has IsLast
+// set.
 type probeMessage struct {
 	Progress string `json:"say,omitempty"`
 	IsLast   bool   `json:"end,omitempty"`

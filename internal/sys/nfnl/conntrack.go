@@ -18,7 +18,7 @@ type Flow struct {
 	Src, Dst           netip.AddrPort // the original direction
 	ReplySrc, ReplyDst netip.AddrPort // the reply direction, which shows the addresses after DNAT and SNAT
 	ID                 uint32         // distinguishes it from a later flow between the same addresses
-	State              string         // state of TCP and SCTP, in lower case; otherwise Replied or Unreplied
+	State              string         // state of TCP and SCTP, in lower case; otherwise StateReplied or StateUnreplied
 	TTL                time.Duration  // until the kernel forgets the flow, if no more packets come
 	HasUnackedData     bool           // one end of TCP has sent data that the other has not acknowledged
 }

@@ -19,7 +19,8 @@ import (
 )
 
 const (
-	// revisionScale converts an etcd revision to a Mirror revision. It leaves a gap in which heartbeats are numbered.
+	// revisionScale converts an etcd revision to a HeartbeatMirror revision. It leaves a gap in which heartbeats are
+	// numbered.
 	revisionScale = 1 << 20
 	// A Mirror keeps past events for watches. It drops the oldest ones when they exceed maxMirrorBytes or are older than
 	// compactInterval, but always keeps minMirrorEvents.
@@ -30,9 +31,9 @@ const (
 // A Mirror is an in-memory copy of the etcd keys with one prefix. It keeps node heartbeats (Lease renewals) off the
 // disk. All other writes go to etcd first, so they are fully durable.
 //
-// Every heartbeat needs a new revision, although etcd does not see it. So the Mirror has its own numbering: etcd's
-// revision R becomes R*revisionScale, and the heartbeats after it count up from there. Revisions never go back, even
-// after a crash, and an object that was written to disk keeps its revision.
+// Every heartbeat needs a new revision, although etcd does not see it. So the HeartbeatMirror has its own numbering:
+// etcd's revision R becomes R*revisionScale, and the heartbeats after it count up from there. Revisions never go back,
+// even after a crash, and an object that was written to disk keeps its revision.
 type HeartbeatMirror struct {
 	etcd        *clientv3.Client
 	isHeartbeat func(ctx context.Context, key string) bool
@@ -52,7 +53,7 @@ type HeartbeatMirror struct {
 }
 
 // NewHeartbeatMirror loads the keys with a prefix into memory. Until Close, these keys must be accessed only through
-// the Mirror. An update for which isHeartbeat returns true is not written to disk, and is lost in a crash.
+// the HeartbeatMirror. An update for which isHeartbeat returns true is not written to disk, and is lost in a crash.
 func (s *Store) NewHeartbeatMirror(ctx context.Context, prefix string,
 	isHeartbeat func(ctx context.Context, key string) bool) (*HeartbeatMirror, error) {
 	// Advance etcd's revision. Otherwise, after a crash, new heartbeats would reuse the revisions of the lost ones.
@@ -74,7 +75,7 @@ func (s *Store) NewHeartbeatMirror(ctx context.Context, prefix string,
 		return nil, fmt.Errorf("read the store: %w", err)
 	}
 
-	// Convert etcd's revisions to the Mirror's, which leave room for heartbeats in between.
+	// Convert etcd's revisions to the HeartbeatMirror's, which leave room for heartbeats in between.
 	for _, kv := range answer.Kvs {
 		kv.CreateRevision = kv.CreateRevision * revisionScale
 		kv.ModRevision = kv.ModRevision * revisionScale
@@ -86,8 +87,8 @@ func (s *Store) NewHeartbeatMirror(ctx context.Context, prefix string,
 	return m, nil
 }
 
-// Client returns an etcd client that reads and writes the Mirror. It supports only the calls that upstream's storage
-// makes for objects without a TTL, and need not be closed.
+// Client returns an etcd client that reads and writes the HeartbeatMirror. It supports only the calls that upstream's
+// storage makes for objects without a TTL, and need not be closed.
 func (m *HeartbeatMirror) Client() *kubernetes.Client {
 	client := clientv3.NewCtxClient(context.Background())
 	client.KV = clientv3.NewKVFromKVClient(adapter.KvServerToKvClient(&mirrorReader{m: m}), client)
@@ -136,7 +137,8 @@ func (m *HeartbeatMirror) write(ctx context.Context, key string, expected int64,
 	m.unsavedKeys[key] = true
 	revision := m.revision + 1
 	if old == nil || next == nil || revision%revisionScale == 0 || !m.isHeartbeat(ctx, key) {
-		// Ignore cancellation: etcd finishes a write even if its client has left, and the Mirror must learn the result.
+		// Ignore cancellation: etcd finishes a write even if its client has left, and the HeartbeatMirror must learn the
+		// result.
 		saved, err := m.save(context.WithoutCancel(ctx), key, next)
 		if err != nil {
 			return kubernetes.PutResponse{}, err
@@ -214,7 +216,7 @@ func setOrDelete(values map[string]*mvccpb.KeyValue, key string, kv *mvccpb.KeyV
 // inRange reports whether a key is in etcd's range from first to end. Without an end, the range is one key.
 func inRange(key, first, end string) bool { return key == first || (key > first && key < end) }
 
-// mirrorReader answers the reads of a Mirror's client.
+// mirrorReader answers the reads of a HeartbeatMirror's client.
 type mirrorReader struct {
 	etcdserverpb.UnimplementedKVServer
 	m *HeartbeatMirror
@@ -271,7 +273,7 @@ func (r *mirrorReader) Range(_ context.Context, q *etcdserverpb.RangeRequest) (*
 	return answer, nil
 }
 
-// mirrorWriter sends the puts and deletes of an etcd client to the Mirror.
+// mirrorWriter sends the puts and deletes of an etcd client to the HeartbeatMirror.
 type mirrorWriter struct {
 	kubernetes.Client
 	m *HeartbeatMirror

@@ -8,8 +8,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// mirrorWatcher implements clientv3.Watcher for a Mirror. A watch must name its start revision, and its events always
-// include the previous value.
+// mirrorWatcher implements clientv3.Watcher for a HeartbeatMirror. A watch must name its start revision, and its events
+// always include the previous value.
 type mirrorWatcher struct{ m *HeartbeatMirror }
 
 func (w mirrorWatcher) Close() error { return nil }
@@ -57,7 +57,7 @@ func (w mirrorWatcher) Watch(ctx context.Context, key string, options ...clientv
 type mirrorWatch struct {
 	startKey, endKey string
 	revision         int64 // the watch has received all events up to this revision
-	progressAnswered int   // the value of Mirror.progressRequests at the last progress response
+	progressAnswered int   // the value of HeartbeatMirror.progressRequests at the last progress response
 }
 
 // nextResponse returns the next response of a watch, and advances its position. If there is nothing to send, wait is

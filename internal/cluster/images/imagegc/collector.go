@@ -81,7 +81,7 @@ type imageRecord struct {
 	lastUsedAt  time.Time
 }
 
-// Run calls Collect every Interval until ctx is canceled.
+// Run calls Collect every CollectInterval until ctx is canceled.
 func (c *Collector) Run(ctx context.Context) error {
 	tick := time.NewTicker(CollectInterval)
 	defer tick.Stop()

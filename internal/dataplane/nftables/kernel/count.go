@@ -13,9 +13,9 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// The kernel counts connections in counters that are attached to set elements. A pool's counters are in SetCount, and
-// an endpoint's counter is in SetEndpoint. The rules increment a counter by looking up its element. A Service's count
-// starts when its pool is created, and does not decrease when an endpoint is removed.
+// The kernel counts connections in counters that are attached to set elements. A pool's counters are in
+// rules.PoolCounterSet, and an endpoint's counter is in SetEndpoint. The rules increment a counter by looking up its
+// element. A Service's count starts when its pool is created, and does not decrease when an endpoint is removed.
 
 // maxCountedEndpoints limits how many endpoints of a table get a connection counter. A counter takes 16 bytes per CPU,
 // and doubles the time to add or read an element. Pools always have counters.

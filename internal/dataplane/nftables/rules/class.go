@@ -14,7 +14,7 @@ import (
 )
 
 // Class selects the chain that handles a frontend's connections. It is the kernel's form of nftables.Class: two 32-bit
-// words, which SetService stores for each frontend and SetClass maps to the chain.
+// words, which FrontendMap stores for each frontend and ClassChainMap maps to the chain.
 type Class struct {
 	SlotCount         uint32 // number of endpoint slots to pick from; 0 if connections are not forwarded
 	AffinitySeconds   uint32 // session affinity timeout; 0 disables affinity
@@ -29,7 +29,7 @@ var (
 	DropClass   = Class{AffinitySeconds: 1}
 )
 
-// The second word of an encoded Class holds AffinitySeconds in the low bits, then one byte for Unserved, and
+// The second word of an encoded Class holds AffinitySeconds in the low bits, then one byte for NoBackendFraction, and
 // HasSourceRanges in the top bit.
 const (
 	unservedShift   = 23
@@ -132,8 +132,8 @@ func (c Class) ChainName() string {
 	return fmt.Sprintf("random-over-%d", c.SlotCount)
 }
 
-// AddClass adds the class's chain and its element of SetClass to the batch. The chain may already exist. A class with
-// source ranges jumps to its base class, which must be added first.
+// AddClass adds the class's chain and its element of ClassChainMap to the batch. The chain may already exist. A class
+// with source ranges jumps to its base class, which must be added first.
 func (t Table) AddClass(b *nfnl.Batch, c Class) {
 	if c != RejectClass && c != DropClass {
 		b.AddChain(nfnl.Chain{Family: t.ID, Table: t.Name, Name: c.ChainName()})
@@ -202,8 +202,8 @@ func (t Table) ClassRules(c Class) []nfnl.Rule {
 	return rules
 }
 
-// matchUnserved matches c.Unserved out of every 256 packets, at random. It considers only TCP packets if compareTCP is
-// Equal, and only other packets if it is NotEqual.
+// matchUnserved matches c.NoBackendFraction out of every 256 packets, at random. It considers only TCP packets if
+// compareTCP is Equal, and only other packets if it is NotEqual.
 //
 // The kernel compares numbers byte by byte. Byte order does not matter here, because both numbers are below 256.
 func (t Table) matchUnserved(c Class, compareTCP nfnl.CmpOp) []nfnl.Expr {

@@ -18,7 +18,7 @@ const (
 	regFrontendKey = 1
 )
 
-// regAfterKey returns the first register after the key of SetService: scope, address, protocol and port.
+// regAfterKey returns the first register after the key of FrontendMap: scope, address, protocol and port.
 func (f *Family) regAfterKey() int { return regFrontendKey + f.addrWords + 3 }
 
 // poolRegister returns the register in which lookupFrontend leaves the pool ID.
@@ -56,11 +56,11 @@ func (f *Family) loadScope() []nfnl.Expr {
 	)
 }
 
-// loadDestAddr loads the packet's destination address into the key of SetService.
+// loadDestAddr loads the packet's destination address into the key of FrontendMap.
 func (f *Family) loadDestAddr() nfnl.Expr { return f.loadAddr(f.daddrOffset, regFrontendKey+1) }
 
-// loadDestination loads the key of SetService except for the scope. loadAddr provides the address; the protocol and the
-// destination port come from the packet.
+// loadDestination loads the key of FrontendMap except for the scope. loadAddr provides the address; the protocol and
+// the destination port come from the packet.
 func (f *Family) loadDestination(loadAddr nfnl.Expr) []nfnl.Expr {
 	return exprs(
 		loadAddr,
@@ -69,13 +69,13 @@ func (f *Family) loadDestination(loadAddr nfnl.Expr) []nfnl.Expr {
 	)
 }
 
-// loadFrontendKey loads the packet's key for SetService (scope . address . protocol . port) into the registers from
+// loadFrontendKey loads the packet's key for FrontendMap (scope . address . protocol . port) into the registers from
 // regFrontendKey on.
 func (f *Family) loadFrontendKey() []nfnl.Expr {
 	return append(f.loadScope(), f.loadDestination(f.loadDestAddr())...)
 }
 
-// lookupFrontend looks up the loaded key in SetService, and stores the value in the four registers after the key. It
+// lookupFrontend looks up the loaded key in FrontendMap, and stores the value in the four registers after the key. It
 // does so even for rules that ignore the value, because Linux before 6.5 rejects a map lookup without a destination
 // register.
 func (f *Family) lookupFrontend() nfnl.Expr {

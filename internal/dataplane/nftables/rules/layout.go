@@ -51,7 +51,7 @@ const (
 	NodePortAddrSet = "nodeports" // address ranges in which the node's addresses accept NodePort traffic
 )
 
-// The keys of SetNode.
+// The keys of NodeAddrMap.
 const (
 	// keyNodeAddr is the key of the node's own address. Pings to LoadBalancer IPs are sent there, and `minato up` uses it
 	// as the SNAT source toward pods.

@@ -80,8 +80,8 @@ func (t Table) postroutingRules() []nfnl.Rule {
 	}
 }
 
-// snatToNodeAddr sets the connection's source to the address that SetNode has for key. The rule does not match if there
-// is none.
+// snatToNodeAddr sets the connection's source to the address that NodeAddrMap has for key. The rule does not match if
+// there is none.
 func (f *Family) snatToNodeAddr(key uint32) []nfnl.Expr {
 	return exprs(
 		nfnl.Immediate(nfnl.R(0), nfnl.NativeU32(key)),

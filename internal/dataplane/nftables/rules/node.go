@@ -30,7 +30,7 @@ func (f *Family) NodeElements(plan nftables.NodePlan, serviceCIDRs []netip.Prefi
 	}
 }
 
-// nodeAddrElements returns the elements of SetNode. There are none if the node has no address of this family.
+// nodeAddrElements returns the elements of NodeAddrMap. There are none if the node has no address of this family.
 func (f *Family) nodeAddrElements(plan nftables.NodePlan) []nfnl.Element {
 	source := plan.NodeIPv4
 	if f.Is6 {

@@ -224,7 +224,7 @@ func (t Table) frontendRules() []nfnl.Rule {
 		rules = append(rules, t.newRule(chainFrontend, comment, parts...))
 	}
 
-	// The lookup in SetService leaves the class in the registers after the pool ID.
+	// The lookup in FrontendMap leaves the class in the registers after the pool ID.
 	classRegister := t.poolRegister() + 1
 	for _, loadKey := range t.frontendKeyLoaders() {
 		add("masquerade", loadKey, exprs(nfnl.Lookup(MasqueradeSet, nfnl.R(regFrontendKey))),

@@ -158,8 +158,8 @@ func (p *EgressPath) setObstacles(obstacles *Obstacles) {
 	}
 }
 
-// Run calls Check periodically while there are ports to check, and otherwise waits for RequestCheck. It returns nil
-// when ctx is canceled.
+// Run calls UpdateObstacles periodically while there are ports to check, and otherwise waits for RequestCheck. It
+// returns nil when ctx is canceled.
 func (p *EgressPath) Run(ctx context.Context) error {
 	var tick <-chan time.Time
 	requests := p.checkRequested

@@ -28,7 +28,7 @@ func (p *EgressPath) ensureFQWorkaround(links []lan.Link) (obstacle string, err 
 		return err
 	})
 	if err != nil || len(fqLinks) == 0 {
-		return "", err // rules from an earlier check are harmless, and Check removes them eventually
+		return "", err // rules from an earlier check are harmless, and UpdateObstacles removes them eventually
 	}
 
 	// The comment lists the interfaces, so that ensureTable replaces the table when they change.
