@@ -2,7 +2,8 @@
 // nodes share their network with machines outside the cluster.
 //
 // It probes an address before a Service gets it, and keeps probing addresses that are in use until they become free. It
-// makes no decisions itself: package ipam does not allocate addresses that are listed in model.LoadBalancing.Taken.
+// makes no decisions itself: package ipam does not allocate addresses that are listed in
+// model.LoadBalancing.TakenAddrs.
 package neighbours
 
 import (
