@@ -72,7 +72,7 @@ func widenMatch(match *model.RouteMatch) bool {
 
 	prefix := strings.TrimPrefix(match.Path, "^")
 	if pcre.MayHaveTopLevelAlternation(prefix) {
-		prefix = ""
+		prefix = "" // the alternatives need not share a prefix
 	}
 
 	if end := strings.IndexAny(prefix, `\.+*?()|[]{}^$`); end >= 0 {

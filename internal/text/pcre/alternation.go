@@ -20,5 +20,7 @@ func MayHaveTopLevelAlternation(expr string) bool {
 			return true
 		}
 	}
-	return false
+
+	// If a parenthesis is missing, it is unknown where its group was meant to end.
+	return depth != 0 && strings.Contains(expr, "|")
 }
