@@ -23,7 +23,7 @@ import (
 // in an unfinished write.
 //
 // It fails if the log is behind the database: etcd would then start, but never become ready. It also discards the log
-// of an interrupted first start, and adds a snapshot if loading the log would take too much memory.
+// of an interrupted first start, and adds a snapshot if etcd would otherwise replay too much of the log.
 func checkLog(dataDir string, log *zap.Logger) error {
 	walDir := filepath.Join(dataDir, "member", "wal")
 	if _, err := os.Stat(walDir); errors.Is(err, fs.ErrNotExist) {
@@ -49,7 +49,7 @@ func checkLog(dataDir string, log *zap.Logger) error {
 		return errors.Join(os.RemoveAll(walDir+".tmp"), os.Rename(walDir, walDir+".tmp"))
 	}
 
-	if logged.redundantBytes > maxRedundantLogBytes {
+	if logged.redundantBytes > maxRedundantLogBytes || logged.redundantEntries > maxRedundantLogEntries {
 		if err := writeSnapshot(dataDir, savedIndex, logged, log); err != nil {
 			return fmt.Errorf("write a snapshot: %w", err)
 		}
@@ -96,8 +96,9 @@ type logSummary struct {
 	state     *raftpb.HardState
 	// savedTerm is the term of the last entry that the database contains.
 	savedTerm uint64
-	// redundantBytes is the size of the log entries that etcd would load although the database already contains them.
-	redundantBytes int
+	// redundantEntries counts the log entries that etcd would load although the database already contains them.
+	redundantEntries int
+	redundantBytes   int // the size of the redundant entries
 }
 
 // scanLog summarizes the log. It reads one record at a time, because the log can be larger than the machine's memory.
@@ -138,12 +139,13 @@ func scanLog(walDir string, savedIndex uint64) (sum logSummary, err error) {
 			}
 			hasSnapshot = true
 			sum.lastIndex = max(sum.lastIndex, snapshot.GetIndex())
-			sum.redundantBytes = 0 // etcd does not load the entries before a snapshot
+			sum.redundantEntries, sum.redundantBytes = 0, 0 // etcd does not load the entries before a snapshot
 		case wal.EntryType:
 			entry := wal.MustUnmarshalEntry(record.Data)
 			sum.lastIndex = entry.GetIndex()
 			if entry.GetIndex() <= savedIndex {
 				sum.savedTerm = entry.GetTerm()
+				sum.redundantEntries++
 				sum.redundantBytes += len(entry.Data)
 			}
 		}

@@ -24,6 +24,12 @@ import (
 // only every 2,000 entries, however large.
 const maxRedundantLogBytes = 2 * maxCompactAfterBytes
 
+// maxRedundantLogEntries is the same limit for the number of entries. It avoids a race at etcd's startup: after
+// replaying more than 100 entries, etcd compacts its log before it tells raft that they are applied. If the first
+// election begins in between, raft panics with "error scanning unapplied entries". The limit leaves room for entries
+// that a crash has kept from the database.
+const maxRedundantLogEntries = 20
+
 // writeSnapshot adds a snapshot at log entry savedIndex to the files of a stopped etcd. This saves memory, because at
 // startup etcd loads only the entries after the newest snapshot.
 //

@@ -95,3 +95,23 @@ func TestAStartLoadsOnlyTheEntriesThatTheDatabaseLacks(t *testing.T) {
 		}
 	}
 }
+
+// etcd compacts its log in memory once it has replayed more than 100 entries. That can crash its first election.
+func TestAStartAfterAStopReplaysTooLittleForACompaction(t *testing.T) {
+	dir := t.TempDir()
+	for _, writes := range []int{150, 40, 40, 40} {
+		s := start(t, dir)
+		client := s.NewClient()
+		for i := range writes {
+			_, err := client.Put(t.Context(), fmt.Sprint("key", i), "v")
+			must(t, err)
+		}
+		client.Close()
+		s.Stop()
+
+		must(t, checkLog(filepath.Join(dir, "data"), zap.NewNop()))
+		if n := loadedEntries(t, filepath.Join(dir, "data", "member")); n > 100 {
+			t.Errorf("after %d more writes, etcd replays %d entries", writes, n)
+		}
+	}
+}
