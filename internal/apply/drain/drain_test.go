@@ -29,7 +29,7 @@ func drainBackend(name string) netip.AddrPort {
 func newDrainWorld() *drainWorld {
 	w := &drainWorld{base: model.EmptySnapshot(), view: model.EmptySnapshot(), drains: NewTimers(false),
 		protocol: model.TCP, service: model.Service{
-			Name:      model.ServiceName{"shop", "db"},
+			Name:      model.ServiceName{Namespace: "shop", Name: "db"},
 			Frontends: []model.Frontend{{Addr: netip.MustParseAddrPort("10.96.0.1:80"), Protocol: model.TCP}},
 			Slices:    []*model.BackendSlice{{}}}}
 	for _, node := range []string{"a", "b", "c"} {
@@ -125,7 +125,7 @@ func (w *drainWorld) play(script string, through model.ServiceName) (ended strin
 // publish adds the Gateways of two TCPRoutes. The second one also names a Service that always has backend a.
 func (w *drainWorld) publish(now time.Time) {
 	s := w.service
-	other := &model.Service{Name: model.ServiceName{"shop", "other"},
+	other := &model.Service{Name: model.ServiceName{Namespace: "shop", Name: "other"},
 		Slices: []*model.BackendSlice{{Backends: []model.Backend{
 			{Addr: drainBackend("a"), Protocol: model.TCP, Ready: true, Serving: true}}}}}
 	shares := []model.ServiceShare{{Share: model.Share{Service: s.Name}, Target: &s},
@@ -133,9 +133,9 @@ func (w *drainWorld) publish(now time.Time) {
 	w.base = w.base.Edit(func(e *model.Editor) {
 		e.SetService(&s)
 		e.SetService(other)
-		e.SetService(&model.Service{Name: model.ServiceName{"gateways", "one"},
+		e.SetService(&model.Service{Name: model.ServiceName{Namespace: "gateways", Name: "one"},
 			Shares: map[string][]model.ServiceShare{"": shares[:1]}})
-		e.SetService(&model.Service{Name: model.ServiceName{"gateways", "both"},
+		e.SetService(&model.Service{Name: model.ServiceName{Namespace: "gateways", Name: "both"},
 			Shares: map[string][]model.ServiceShare{"": shares}})
 	})
 	w.view = w.base.WithPeers(w.peers).WithDeadNodes(model.DeadNodes("c", w.peers), w.view)
@@ -213,7 +213,9 @@ func TestTheDrainTimeout(t *testing.T) {
 
 func TestOnlyConnectionsThroughTheServiceEnd(t *testing.T) {
 	for through, want := range map[model.ServiceName]string{
-		{"shop", "other"}: "", {"gateways", "one"}: "a at 15: drain_timeout", {"gateways", "both"}: "",
+		{Namespace: "shop", Name: "other"}:    "",
+		{Namespace: "gateways", Name: "one"}:  "a at 15: drain_timeout",
+		{Namespace: "gateways", Name: "both"}: "",
 	} {
 		if got, _ := newDrainWorld().play("0 5s a=ready b=ready, 10 a=removed", through); got != want {
 			t.Errorf("through %s: ended %q, want %q", through, got, want)
@@ -275,7 +277,7 @@ func TestAFlowLeavesASilentNodeAfterTheGrace(t *testing.T) {
 func TestTheFlowOfAUDPRouteLeavesASilentNode(t *testing.T) {
 	w := newDrainWorld()
 	w.protocol, w.service.Frontends[0].Protocol = model.UDP, model.UDP
-	got, _ := w.play("0 a=ready b=ready, 10 a~silent", model.ServiceName{"gateways", "one"})
+	got, _ := w.play("0 a=ready b=ready, 10 a~silent", model.ServiceName{Namespace: "gateways", Name: "one"})
 	if want := "a at 20: dead_node"; got != want {
 		t.Errorf("ended %q, want %q", got, want)
 	}
@@ -312,7 +314,7 @@ func TestOnlyAWitnessOfAServicesCreationKnowsWhatPredatesIt(t *testing.T) {
 		got := ""
 		for _, name := range []string{"a", "b", "c"} {
 			connection := model.Connection{Service: w.service.Name, ServiceFrontend: w.service.Frontends[0],
-				BackendKey: model.BackendKey{drainBackend(name), model.TCP}}
+				BackendKey: model.BackendKey{Backend: drainBackend(name), Protocol: model.TCP}}
 			if due[w.service.Name] != nil && w.drains.PredatesService(connection) {
 				got += name
 			}
