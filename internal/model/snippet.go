@@ -72,7 +72,7 @@ type SnippetLocation struct {
 	Path                string
 	Pattern             Regexp // PathRegex only
 	SkipsRegexLocations bool   // "^~": if this is the longest matching prefix, regular expressions are skipped
-	AfterIngressRegexes bool   // the Ingresses' own regex paths take precedence over Pattern
+	AfterRuleRegexes    bool   // the Ingresses' own regex paths take precedence over Pattern
 	Internal            bool   // only rewritten requests can reach the location
 	Raw                 string
 	*Snippet

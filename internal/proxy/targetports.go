@@ -69,7 +69,7 @@ func gatewayPortOwner(port *table.Port) *portOwner {
 	return &portOwner{
 		useTLS: port.TLS,
 		gateway: message.GatewayPort{
-			Name:             port.Gateway,
+			Name:             port.Owner,
 			ListenPort:       port.Number,
 			PublicPort:       port.PublicPort,
 			PublicPortString: strconv.Itoa(int(port.PublicPort)),

@@ -94,7 +94,7 @@ func findGatewayRoute(x *exchange) bool {
 // that port has since been removed or reassigned, or has switched between TLS and plain text.
 func LookupGatewayPort(plan *route.Plan, accepted *message.GatewayPort, useTLS bool) *table.Port {
 	port := plan.Port(accepted.ListenPort)
-	if port != nil && port.Gateway == accepted.Name && port.PublicPort == accepted.PublicPort && port.TLS == useTLS {
+	if port != nil && port.Owner == accepted.Name && port.PublicPort == accepted.PublicPort && port.TLS == useTLS {
 		return port
 	}
 	return nil

@@ -155,7 +155,7 @@ func (c *Compiled) addGateway(gw *model.Gateway) {
 		key := portKey{gateway: gw.Ref.ObjectName, number: spec.Number}
 		port := &table.Port{
 			Number:      spec.TargetPort,
-			Gateway:     key.gateway,
+			Owner:       key.gateway,
 			PublicPort:  spec.Number,
 			ProxyConfig: gw.Parameters,
 			HTTP3:       spec.HTTP3,

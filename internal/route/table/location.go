@@ -52,7 +52,7 @@ func findDestination(locations []model.SnippetLocation, rule *Rule, path string)
 	ruleIsRegex := rule != nil && rule.Type == model.PathRegex
 	for i := range locations {
 		loc := &locations[i]
-		if loc.Type != model.PathRegex || (loc.AfterIngressRegexes && ruleIsRegex) {
+		if loc.Type != model.PathRegex || (loc.AfterRuleRegexes && ruleIsRegex) {
 			continue
 		}
 		groups, err := loc.Pattern.Groups(path)

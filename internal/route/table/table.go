@@ -70,9 +70,9 @@ func (t Table) ForEachChange(older Table, changed func(number uint16, p *Port)) 
 // port.
 type Port struct {
 	Number uint16 // the port of the proxy's socket, which may differ from the port that clients use
-	// Gateway is the Gateway that the port belongs to, and PublicPort is the port number that its clients connect to. Both
+	// Owner is the Gateway that the port belongs to, and PublicPort is the port number that its clients connect to. Both
 	// are zero for Ingress ports.
-	Gateway    model.ObjectName
+	Owner      model.ObjectName
 	PublicPort uint16
 	TLS        bool
 	HTTP3      bool // the same Number is also served over UDP

@@ -69,7 +69,7 @@ func planText(p *route.Plan) string {
 			continue
 		}
 		for l := range port.Listeners.All() {
-			line := fmt.Sprint(port.Number, port.Gateway, port.PublicPort, port.TLS, l.Spec.Ref, len(l.Spec.Certificates))
+			line := fmt.Sprint(port.Number, port.Owner, port.PublicPort, port.TLS, l.Spec.Ref, len(l.Spec.Certificates))
 			for h := range l.Hosts.All() { // the routes of this world have no hostnames, so there is one at most
 				line += fmt.Sprint(h.AllRules())
 			}

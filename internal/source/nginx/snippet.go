@@ -296,7 +296,7 @@ func (g *GlobalConfig) readSnippets(keys *reader) {
 	// The regex locations of the ConfigMap are tried after the regex paths of the Ingresses.
 	if server := g.Snippets.Server; server != nil {
 		for i := range server.Locations {
-			server.Locations[i].AfterIngressRegexes = true
+			server.Locations[i].AfterRuleRegexes = true
 		}
 	}
 }
