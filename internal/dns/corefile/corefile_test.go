@@ -19,7 +19,7 @@ import (
 
 // values compares addresses as such. The fields that it leaves out are tested by their answers.
 var values = cmp.Options{cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{}, netip.Prefix{}),
-	cmpopts.IgnoreFields(directive.Settings{}, "Servers"), cmpopts.IgnoreFields(Hosts{}, "Order"),
+	cmpopts.IgnoreFields(directive.Settings{}, "ServerBlocks"), cmpopts.IgnoreFields(Hosts{}, "NameOrder"),
 	cmpopts.IgnoreFields(Config{}, "Notes")}
 
 var discard = slog.New(slog.DiscardHandler)
