@@ -1,83 +1,155 @@
 package proxy
 
 import (
-	"crypto/tls"
-	"log/slog"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
 	"net/http"
-	"net/http/httptest"
-	"regexp"
 	"strings"
 	"testing"
 
-	"minato/internal/model"
-	"minato/internal/proxy/proxytest"
+	"minato/internal/route"
 )
 
-// device is a backend for HTTPS.
-func device(t *testing.T, c *model.Certificate) string {
-	server := httptest.NewUnstartedServer(http.NotFoundHandler())
-	server.TLS = &tls.Config{Certificates: []tls.Certificate{keyPair(c)}}
-	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)
-	server.StartTLS()
-	t.Cleanup(server.Close)
-	return server.Listener.Addr().String()
-}
+func TestEachFailureKeepsItsCauseInTheLogAndTheMetrics(t *testing.T) {
+	responding := func(status int) string {
+		return backend(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
+	}
+	afterRequest := func(reply string) string {
+		return streams(t, func(c net.Conn) {
+			c.Read(make([]byte, 4<<10))
+			io.WriteString(c, reply)
+		})
+	}
+	ok := responding(http.StatusOK)
+	silent := streams(t, func(c net.Conn) { io.Copy(io.Discard, c) })
+	const errorPage = "default-backend: pages"
 
-func policyForA(options string) string {
-	return object("BackendTLSPolicy", "p", `targetRefs: [{group: "", kind: Service, name: a}], options: {`+options+
-		"}, validation: {hostname: nas.test, "+caRefs+"}")
-}
+	cases := []struct {
+		name        string
+		backend     string // none if empty
+		annotations []string
+		body        string
+		status      int
+		cause       string
+	}{
+		{name: "ok", backend: ok, status: 200},
+		{name: "own-404", backend: responding(404), status: 404},
+		{name: "own-502", backend: responding(502), status: 502, cause: "backend_error"},
+		{name: "empty", status: 503, cause: "no_endpoint"},
+		{name: "closed-port", backend: nobody(t), status: 502, cause: "refused"},
+		{name: "hangs-up", backend: afterRequest(""), status: 502, cause: "reset"},
+		{name: "not-http", backend: afterRequest("+OK\r\n\r\n"), status: 502, cause: "invalid_response"},
+		{name: "silent", backend: silent, annotations: []string{"proxy-read-timeout: '1'"}, status: 504, cause: "timeout"},
+		{name: "not-tls", backend: ok, annotations: []string{"backend-protocol: HTTPS"}, status: 502, cause: "tls"},
+		{name: "invalid-allowlist", backend: ok, annotations: []string{"allowlist-source-range: x"},
+			status: 503, cause: "invalid_route"},
+		{name: "auth-down", backend: ok, annotations: []string{"auth-url: 'http://down.default.svc.cluster.local'"},
+			status: 500, cause: "auth_error"},
+		{name: "allowlist", backend: ok, annotations: []string{"allowlist-source-range: 192.0.2.0/24"},
+			status: 403, cause: "denied"},
+		{name: "sign-in", backend: ok, status: 302, cause: "denied",
+			annotations: []string{"auth-url: 'http://login.default.svc.cluster.local'", "auth-signin: 'http://login.test'"}},
+		{name: "large", backend: ok, annotations: []string{"proxy-body-size: '1'"}, body: "abc",
+			status: 413, cause: "too_large"},
+		{name: "redirect", backend: ok, annotations: []string{"permanent-redirect: 'http://other.test'"},
+			status: 301, cause: "configured"},
+		{name: "page-for-empty", annotations: []string{errorPage}, status: 200, cause: "no_endpoint"},
+		{name: "page-for-closed-port", backend: nobody(t), annotations: []string{errorPage, "custom-http-errors: '502'"},
+			status: 200, cause: "refused"},
+		{name: "page-for-denied", backend: ok, status: 200, cause: "denied",
+			annotations: []string{errorPage, "custom-http-errors: '403'", "allowlist-source-range: 192.0.2.0/24"}},
+	}
 
-func TestAPolicyPinsTheCertificateOfADevice(t *testing.T) {
-	own, _ := newCertificate(t)
-	other, _ := newCertificate(t)
-	posing := &model.Certificate{Chain: [][]byte{other.Chain[0], own.Chain[0]}, Key: other.Key}
-	for _, c := range []struct {
-		shown     *model.Certificate
-		pin, want string
-	}{{own, "true", "404"}, {other, "true", "502"}, {posing, "true", "502"}, {own, "false", "502"}, {own, "yes", "500"}} {
-		s := startRoutes(t, to("a"), serviceAt("a", device(t, c.shown)), trusting(own),
-			policyForA("minato.io/pin-certificate: '"+c.pin+"'"))
-		client := s.client(false, nil)
-		begins(t, c.pin, do(t, client, http.MethodGet, "http://x/", nil), c.want)
-		s.stop()
+	documents := []string{ingressClass, serviceAt("pages", ok), serviceAt("down", nobody(t)),
+		serviceAt("login", responding(http.StatusUnauthorized))}
+	for _, c := range cases {
+		documents = append(documents, serviceAt(c.name, strings.Fields(c.backend)...),
+			ingressOf(c.name, c.name, c.name, 80, c.annotations...))
+	}
+	log := make(lines, 1)
+	s := startSite(t, func(c *Config) { c.AccessLog, c.AccessLogWriter = route.LogJSON, log })
+	s.apply(documents...)
+	eventually(t, "listening", s.Listening)
+
+	for _, c := range cases {
+		do(t, s.client(false, nil), http.MethodPost, "http://"+c.name+"/", strings.NewReader(c.body))
+		if status, cause := loggedOutcome(t, <-log); status != c.status || cause != c.cause {
+			t.Errorf("%s: logged %d with the cause %q, want %d with %q", c.name, status, cause, c.status, c.cause)
+		}
+	}
+
+	eventually(t, "the requests to end", func() bool { return s.chain.Metrics.ActiveRequests() == 0 })
+	counted := map[string]string{}
+	for series, n := range metrics(t, s.Server) {
+		if labels := strings.Fields(series); labels[0] == "requests_by_cause_total" {
+			counted[labels[2]] += fmt.Sprint(labels[1], "=", n)
+		}
+	}
+	for _, c := range cases {
+		var want string
+		if c.cause != "" {
+			want = c.cause + "=1"
+		}
+		if counted[c.name] != want {
+			t.Errorf("%s: counted %q, want %q", c.name, counted[c.name], want)
+		}
 	}
 }
 
-func TestOnlyTheOperatorLearnsTheCauseOfError502(t *testing.T) {
-	nameless, _ := newCertificate(t)
-	stranger, _ := newCertificate(t, "nas.test")
-	verified, banner := trusting(nameless)+policyForA(""), []string{"SSH-2.0-secret\r\n\r\n"}
-	for want, objects := range map[string]string{
-		"port of the backend is closed.*127.0.0.1": serviceAt("a", nobody(t)),
-		"handshake.*unknown authority":             serviceAt("a", device(t, stranger)) + verified,
-		"common name.*minato.io/pin-certificate":   serviceAt("a", device(t, nameless)) + verified,
-		"does not speak TLS":                       serviceAt("a", saying(t, "plain")) + verified,
-		"no valid response":                        serviceAt("a", proxytest.StartScriptedBackend(t, banner, banner, banner)),
+func loggedOutcome(t *testing.T, line string) (status int, cause string) {
+	t.Helper()
+	var entry struct {
+		Status int
+		Cause  string
+	}
+	if err := json.Unmarshal([]byte(line), &entry); err != nil {
+		t.Fatal(err)
+	}
+	return entry.Status, entry.Cause
+}
+
+// These are not failures of the route, although a rate limit answers 503.
+func TestWhatAnyClientCanProvokeHasACauseOfItsOwn(t *testing.T) {
+	log := make(lines, 1)
+	s := startSite(t, func(c *Config) { c.AccessLog, c.AccessLogWriter = route.LogJSON, log })
+	arrived := make(chan struct{}, 1)
+	slow := backend(t, func(_ http.ResponseWriter, r *http.Request) {
+		arrived <- struct{}{}
+		<-r.Context().Done()
+	})
+	s.apply(ingressClass, serviceAt("a", slow), ingressOf("a", "a", "a", 80, "limit-connections: '1'"))
+	eventually(t, "listening", s.Listening)
+
+	first := connect(t, s.plain)
+	io.WriteString(first, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+	<-arrived
+	for request, want := range map[string]string{
+		"GET / HTTP/1.1\r\nHost: a":       "limited",
+		"GET / HTTP/1.1\r\nHost: unknown": "no_route",
+		"GET /%00 HTTP/1.1\r\nHost: a":    "bad_request",
 	} {
-		t.Run(want, func(t *testing.T) {
-			var log strings.Builder
-			reports, target := make(chan model.BackendFailure, 3), freeTarget(t)
-			s := startSite(t, func(c *Config) {
-				c.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-				c.OnBackendFailure = func(f model.BackendFailure) { reports <- f }
-			})
-			s.open(target, objects, gatewayAt("g", 80, target, plainListener), routeTo("g", "HTTPRoute", "r", to("a")))
-			for range cap(reports) {
-				const page = "502 502 Bad Gateway\nThe backend could not be reached, or its answer was not HTTP.\n"
-				if got := s.get("http://x/"); got != page {
-					t.Errorf("the visitor gets %q", got)
-				}
-			}
-			s.stop()
-			cause := regexp.MustCompile(want)
-			if len(reports) != 1 || strings.Count(log.String(), "\n") != 1 || !cause.MatchString(log.String()) {
-				t.Fatalf("got %d reports, and the log %q", len(reports), &log)
-			}
-			if f := <-reports; !cause.MatchString(f.Text) || strings.Contains(f.Text, "secret") || f.Route.Name != "r" ||
-				!f.Backend.IsValid() {
-				t.Errorf("got %+v", f)
-			}
-		})
+		s.raw(request + "\r\nConnection: close\r\n\r\n")
+		if _, cause := loggedOutcome(t, <-log); cause != want {
+			t.Errorf("%q: the cause is %q, want %q", request, cause, want)
+		}
+	}
+
+	first.Close()
+	if _, cause := loggedOutcome(t, <-log); cause != "client_gone" {
+		t.Errorf("a client that leaves: the cause is %q", cause)
+	}
+}
+
+func TestARouteCountsItsCausesApartFromIngresses(t *testing.T) {
+	s := startRoutes(t, "{matches: [{path: {value: /missing}}], "+refs("nosuch")+"},"+to("empty"), serviceAt("empty"))
+	s.send(http.MethodGet, "http://x/missing")
+	s.send(http.MethodGet, "http://x/")
+	eventually(t, "the requests to end", func() bool { return s.chain.Metrics.ActiveRequests() == 0 })
+	for _, cause := range []string{"invalid_route", "no_endpoint"} {
+		if s.metric("minato_gateway_requests_by_cause_total "+cause+" HTTPRoute default r") != 1 {
+			t.Errorf("%s was not counted once: %v", cause, metrics(t, s.Server))
+		}
 	}
 }

@@ -184,7 +184,7 @@ func TestARouteAndAnIngressOfOneNameAreRecordedApart(t *testing.T) {
 	for _, c := range [][3]string{
 		{ingress, "x", `"ingress":"default/r","backend"`},
 		{at(target), "x", `"gateway":"default/g","routeKind":"HTTPRoute","route":"default/r","backend"`},
-		{at(target), "y", `"gateway":"default/g"}`},
+		{at(target), "y", `"gateway":"default/g","cause":"no_route"}`},
 	} {
 		askOver(connect(t, c[0]), c[1])
 		if line := <-log; !strings.Contains(line, c[2]) || c[0] != ingress && strings.Contains(line, "ingress") {

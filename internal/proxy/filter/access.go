@@ -9,6 +9,7 @@ import (
 
 // denial describes the response to a request that failed access control.
 type denial struct {
+	cause      model.ResponseCause
 	status     int
 	reason     string
 	challenges []string // values for the WWW-Authenticate header
@@ -32,10 +33,11 @@ func checkAccess(x *exchange) bool {
 
 	hasSignInURL := access.External != nil && len(access.External.SignInURL) > 0
 	if denied.status == http.StatusUnauthorized && hasSignInURL {
+		x.recordCause(denied.cause)
 		return x.redirect(http.StatusFound, x.expandTemplate(access.External.SignInURL))
 	}
 
-	x.reject(denied.status, denied.reason)
+	x.reject(denied.cause, denied.status, denied.reason)
 	for _, challenge := range denied.challenges {
 		x.response.Header.Add("WWW-Authenticate", challenge)
 	}
@@ -88,7 +90,11 @@ func checkClientAddress(x *exchange, access *model.AccessControl) *denial {
 	if x.clientAddr.IsValid() && access.Admits(x.clientAddr) {
 		return nil
 	}
-	return &denial{status: http.StatusForbidden, reason: "Requests from this address are not allowed."}
+	return &denial{
+		cause:  model.CauseDenied,
+		status: http.StatusForbidden,
+		reason: "Requests from this address are not allowed.",
+	}
 }
 
 func checkBasicAuth(x *exchange, basic *model.BasicAuth) *denial {
@@ -97,6 +103,7 @@ func checkBasicAuth(x *exchange, basic *model.BasicAuth) *denial {
 		return nil
 	}
 	return &denial{
+		cause:      model.CauseDenied,
 		status:     http.StatusUnauthorized,
 		reason:     "This address needs a user name and a password.",
 		challenges: []string{fmt.Sprintf("Basic realm=%q", basic.Realm)},

@@ -2,6 +2,7 @@ package filter
 
 import (
 	"cmp"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -31,12 +32,17 @@ func checkExternalAuth(x *exchange, auth *model.ExternalAuth) *denial {
 		return nil
 	case result.Status == http.StatusUnauthorized:
 		return &denial{
+			cause:      model.CauseDenied,
 			status:     result.Status,
 			reason:     "This address needs authentication.",
 			challenges: slices.Collect(result.Header.Values("WWW-Authenticate")),
 		}
 	case result.Status == http.StatusForbidden:
-		return &denial{status: result.Status, reason: "The server for authentication has refused this request."}
+		return &denial{
+			cause:  model.CauseDenied,
+			status: result.Status,
+			reason: "The server for authentication has refused this request.",
+		}
 	}
 	return x.denyOnAuthError(result, err)
 }
@@ -52,7 +58,15 @@ func (x *exchange) denyOnAuthError(result upstream.FetchResult, err error) *deni
 
 	x.logDebug("ingress: authentication failed", err)
 	x.reportFailure("the server for authentication", err)
-	return &denial{status: http.StatusInternalServerError, reason: reason}
+
+	// A client must not be able to make the auth server look broken.
+	cause := model.CauseAuthError
+	if x.ctx.Err() != nil {
+		cause = model.CauseClientGone
+	} else if errors.Is(err, errExpansionTooLong) {
+		cause = model.CauseTooLarge
+	}
+	return &denial{cause: cause, status: http.StatusInternalServerError, reason: reason}
 }
 
 // fetchExternalAuth returns the auth server's response to the request, from the cache if auth-cache-key is set.

@@ -32,7 +32,7 @@ func checkAuthFilter(x *exchange, filter *model.AuthFilter) (answered bool) {
 	result, err := pool.Fetch(x.ctx, req, maxDenialBodySize)
 	if err != nil || result.Status >= http.StatusInternalServerError {
 		denied := x.denyOnAuthError(result, err)
-		return x.reject(denied.status, denied.reason)
+		return x.reject(denied.cause, denied.status, denied.reason)
 	}
 	if result.Status == http.StatusOK {
 		x.authResponseHeader = result.Header
@@ -43,6 +43,7 @@ func checkAuthFilter(x *exchange, filter *model.AuthFilter) (answered bool) {
 	if result.Body == nil {
 		result.Header.Del("Content-Encoding")
 	}
+	x.recordCause(model.CauseDenied)
 	x.respondWith(result.Status)
 	x.response.Header = result.Header
 	x.response.Body = message.BytesBody(result.Body)

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/wire"
 )
@@ -91,17 +92,17 @@ func (x *exchange) streamBody(stream message.Stream, readTimeout time.Duration) 
 // gone.
 func (x *exchange) rejectBody(err error) bool {
 	if errors.Is(err, errBodyTooLarge) {
-		return x.reject(http.StatusRequestEntityTooLarge, "The request is larger than its rule allows.")
+		return x.reject(model.CauseTooLarge, http.StatusRequestEntityTooLarge, "The request is larger than its rule allows.")
 	}
 	if wire.IsTimeout(err) {
-		return x.reject(http.StatusRequestTimeout, "The request did not come to its end.")
+		return x.reject(model.CauseBadRequest, http.StatusRequestTimeout, "The request did not come to its end.")
 	}
 
 	clientGone := errors.Is(err, io.ErrUnexpectedEOF) || x.ctx.Err() != nil
 	if clientGone && !errors.Is(err, message.ErrAmbiguousFraming) {
-		return x.dropConnection(0)
+		return x.dropConnection(model.CauseClientGone, 0)
 	}
-	return x.reject(http.StatusBadRequest, "The body of the request is malformed.")
+	return x.reject(model.CauseBadRequest, http.StatusBadRequest, "The body of the request is malformed.")
 }
 
 // releaseBody waits until the request body is no longer being read, and frees its buffers. It returns the number of

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/sys/connlimit"
 )
@@ -118,6 +119,7 @@ func (x *exchange) budgetHolder() connlimit.ClaimOwner {
 // rejectOverloaded responds with 503. It sends no body and ignores the rule's policy, so that the response needs no
 // further resources.
 func (x *exchange) rejectOverloaded() bool {
+	x.recordCause(model.CauseOverloaded)
 	x.respondWith(http.StatusServiceUnavailable)
 	x.responseSource = fromProxyError
 	x.policy = emptyPolicy

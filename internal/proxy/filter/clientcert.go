@@ -26,7 +26,7 @@ func (x *exchange) checkHostTLS(req table.Request, host *model.HostTLS) (answere
 	if session := x.in.Conn.Session; session != nil {
 		if x.isMisdirected(req, session, host) {
 			x.response.CloseConn = req.SNI == req.Host // SNI matches, so the host's TLS settings have changed since
-			return x.reject(http.StatusMisdirectedRequest,
+			return x.reject(model.CauseMisdirected, http.StatusMisdirectedRequest,
 				"This host has its own settings for TLS. Open a connection for it.")
 		}
 		if x.clientAuth.RequestsCertificate() && x.checkClientCert(session) {
@@ -41,7 +41,7 @@ func (x *exchange) checkHostTLS(req table.Request, host *model.HostTLS) (answere
 	if x.clientAuth.Subject.MatchString(x.tlsVariable("client_s_dn")) {
 		return false
 	}
-	return x.reject(http.StatusForbidden, "This host needs a client certificate with another subject.")
+	return x.reject(model.CauseDenied, http.StatusForbidden, "This host needs a client certificate with another subject.")
 }
 
 // isMisdirected reports whether the TLS session was negotiated with settings that do not suit the requested host, so
@@ -125,9 +125,10 @@ func (x *exchange) verifyClientCert(session *message.TLSSession) *message.CertVe
 func (x *exchange) rejectClientCert(reason string) bool {
 	x.response.CloseConn = true // the client needs a new connection to present another certificate
 	if x.clientAuth.ErrorPage != "" {
+		x.recordCause(model.CauseDenied)
 		return x.redirect(http.StatusFound, x.clientAuth.ErrorPage)
 	}
-	return x.reject(http.StatusBadRequest, reason)
+	return x.reject(model.CauseDenied, http.StatusBadRequest, reason)
 }
 
 // clientCertHeaders lists the headers that describe the client certificate, and the tlsVariable for each value.

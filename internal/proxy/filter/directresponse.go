@@ -42,7 +42,7 @@ func serveDirectResponse(x *exchange) bool {
 	case static == nil || static.AfterAccessControl: // choosePool sends an AfterAccessControl response
 		return false
 	case static.Status == statusNoResponse:
-		return x.dropConnection(static.Status)
+		return x.dropConnection(model.CauseConfigured, static.Status)
 	case static.TrimSlash:
 		location := x.expandRedirectURL(static.Location)
 		return x.redirect(static.Status, strings.TrimSuffix(location, "/"))

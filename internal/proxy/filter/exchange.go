@@ -67,8 +67,9 @@ type exchange struct {
 
 	response             message.Response
 	responseSource       responseSource
-	errorPageStatus      int // the status for which an error page is being fetched; 0 if none
-	loggedStatus         int // overrides response.Status in metrics and logs, as for gRPC errors
+	cause                model.ResponseCause // see recordCause
+	errorPageStatus      int                 // the status for which an error page is being fetched; 0 if none
+	loggedStatus         int                 // overrides response.Status in metrics and logs, as for gRPC errors
 	closeWithoutResponse bool
 	bytesSent            int64
 }
@@ -115,6 +116,10 @@ func (x *exchange) finish() {
 		BytesSent: x.bytesSent,
 		Retries:   x.call.Retries,
 	}
+	if x.responseSource == fromPolicy {
+		x.recordCause(model.CauseConfigured)
+	}
+	outcome.Cause = x.cause
 	if x.rule != nil {
 		outcome.Source = x.rule.Source
 	}
@@ -156,6 +161,10 @@ func (x *exchange) finish() {
 	c.exchangePool.Put(x)
 }
 
+// recordCause notes why the request gets no ordinary response from its backend. The first cause counts, so that an
+// error page does not hide the failure that led to it.
+func (x *exchange) recordCause(cause model.ResponseCause) { x.cause = cmp.Or(x.cause, cause) }
+
 // respondWith replaces the response with an empty one that has the given status. Like redirect, reject and
 // dropConnection, it always returns true, so that a filter can return its result.
 func (x *exchange) respondWith(status int) bool {
@@ -173,7 +182,8 @@ func (x *exchange) redirect(status int, location string) bool {
 }
 
 // reject responds with an error status and a plain-text body that gives the reason.
-func (x *exchange) reject(status int, reason string) bool {
+func (x *exchange) reject(cause model.ResponseCause, status int, reason string) bool {
+	x.recordCause(cause)
 	x.respondWith(status)
 	x.responseSource = fromProxyError
 	x.response.Header.Add("Content-Type", "text/plain; charset=utf-8")
@@ -183,7 +193,8 @@ func (x *exchange) reject(status int, reason string) bool {
 }
 
 // dropConnection marks the connection to be closed without a response. The status appears only in logs and metrics.
-func (x *exchange) dropConnection(status int) bool {
+func (x *exchange) dropConnection(cause model.ResponseCause, status int) bool {
+	x.recordCause(cause)
 	x.closeWithoutResponse = true
 	return x.respondWith(status)
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 
+	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/upstream"
 	"minato/internal/sys/connlimit"
@@ -24,7 +25,7 @@ func (x *exchange) handleBackendError(err error) bool {
 	case bodyErr != nil && x.out.Body.Stream != nil: // reading the client's body failed while it was being forwarded
 		return x.rejectBody(bodyErr)
 	case x.ctx.Err() != nil: // the client is gone
-		return x.dropConnection(0)
+		return x.dropConnection(model.CauseClientGone, 0)
 	case errors.Is(err, connlimit.ErrBudgetExhausted):
 		return x.rejectOverloaded()
 	}
@@ -34,17 +35,18 @@ func (x *exchange) handleBackendError(err error) bool {
 		x.reportFailure(x.pool.DisplayName(), err)
 	}
 
+	cause := upstream.DescribeFailure(err).Cause
 	switch {
 	case x.errorPageStatus != 0: // the request for an error page has failed, so keep the original status
-		return x.reject(x.errorPageStatus, "The backend has failed, and so has the default backend.")
+		return x.reject(cause, x.errorPageStatus, "The backend has failed, and so has the default backend.")
 	case noBackend && x.usesClassDefaultBackend():
-		return x.reject(http.StatusNotFound, noRuleMessage)
+		return x.reject(model.CauseNoRoute, http.StatusNotFound, noRuleMessage)
 	case noBackend:
-		return x.reject(http.StatusServiceUnavailable, "The Service behind this address has no backend that is ready.")
+		return x.reject(cause, http.StatusServiceUnavailable, "The Service behind this address has no backend that is ready.")
 	case upstream.IsTimeout(err):
-		return x.reject(http.StatusGatewayTimeout, "The backend did not answer in time.")
+		return x.reject(cause, http.StatusGatewayTimeout, "The backend did not answer in time.")
 	}
-	return x.reject(http.StatusBadGateway, "The backend could not be reached, or its answer was not HTTP.")
+	return x.reject(cause, http.StatusBadGateway, "The backend could not be reached, or its answer was not HTTP.")
 }
 
 // usesClassDefaultBackend reports whether the request was routed to the default backend of its ingress-nginx class.
@@ -67,7 +69,7 @@ func serveErrorPage(x *exchange) {
 	if !pool.Ready() {
 		if x.nginxClass != nil && x.policy.DefaultBackend.Service == "" {
 			// Imitate the built-in default backend of ingress-nginx.
-			x.reject(http.StatusNotFound, "There is no page for this error.")
+			x.reject(model.CauseConfigured, http.StatusNotFound, "There is no page for this error.")
 		}
 		return
 	}

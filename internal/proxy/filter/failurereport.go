@@ -16,20 +16,20 @@ import (
 // reportFailure logs why a request to server failed, and passes the failure to OnBackendFailure. The reason is meant
 // for the operator; the client sees only the status.
 func (x *exchange) reportFailure(server string, err error) {
-	cause, detail := upstream.DescribeFailure(err)
+	described := upstream.DescribeFailure(err)
 	failure := model.BackendFailure{Route: x.rule.Source, At: time.Now()}
-	key := failureKey{source: failure.Route, pool: x.pool, server: server, cause: cause}
+	key := failureKey{source: failure.Route, pool: x.pool, server: server, cause: described.Reason}
 	if x.ctx.Err() != nil || !x.chain.failureThrottle.shouldReport(key, failure.At) {
 		return
 	}
 
-	failure.Text = fmt.Sprintf("a request to %s failed, because %s%s", server, cause, detail)
+	failure.Text = fmt.Sprintf("a request to %s failed, because %s%s", server, described.Reason, described.Detail)
 	if x.call.Endpoint != nil {
 		failure.Backend = x.call.Endpoint.Addr
 	}
 
-	x.chain.Log.Warn("ingress: a request has failed", "route", failure.Route.String(), "server", server, "cause", cause,
-		"error", fmt.Sprintf("%.500s", err))
+	x.chain.Log.Warn("ingress: a request has failed", "route", failure.Route.String(), "server", server,
+		"cause", described.Reason, "error", fmt.Sprintf("%.500s", err))
 	x.chain.OnBackendFailure(failure)
 }
 
@@ -48,9 +48,10 @@ func (c *Chain) ReportEjection(route *model.ObjectRef, p *upstream.Pool, backend
 		return
 	}
 
-	cause, detail := upstream.DescribeFailure(err)
+	described := upstream.DescribeFailure(err)
 	failure.Route = *route
-	failure.Text = fmt.Sprintf("a backend of %s is avoided, because %s%s", p.DisplayName(), cause, detail)
+	failure.Text = fmt.Sprintf("a backend of %s is avoided, because %s%s", p.DisplayName(),
+		described.Reason, described.Detail)
 	c.OnBackendFailure(failure)
 }
 

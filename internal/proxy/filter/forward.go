@@ -2,6 +2,7 @@ package filter
 
 import (
 	"cmp"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -156,6 +157,9 @@ func forwardToBackend(x *exchange) bool {
 	x.call.Route = &x.rule.Source
 	if err := x.call.RoundTrip(x.ctx, x.pool, &x.out, &x.response); err != nil {
 		return x.handleBackendError(err)
+	}
+	if x.response.Status >= http.StatusInternalServerError {
+		x.recordCause(model.CauseBackendError)
 	}
 
 	// While response data flows, keep a running upload from timing out.

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 
+	"minato/internal/model"
 	"minato/internal/proxy/message"
 )
 
@@ -40,7 +41,7 @@ func detectLoop(x *exchange) bool {
 		passes += strings.Count(tokens, x.chain.LoopToken)
 	}
 	if passes >= maxProxyPasses {
-		return x.reject(http.StatusLoopDetected, "The request came back to this proxy too often.")
+		return x.reject(model.CauseLoop, http.StatusLoopDetected, "The request came back to this proxy too often.")
 	}
 	return false
 }

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 
+	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/upstream"
 	"minato/internal/proxy/wire"
@@ -28,12 +29,16 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.
 	identifyClient(x)
 	x.rule = rule
 	x.policy = rule.Policy
-	if rule.FailsClosed() || acquireBudget(x) {
-		x.dropConnection(http.StatusServiceUnavailable)
+	if rule.FailsClosed() {
+		x.dropConnection(model.CauseInvalidRoute, http.StatusServiceUnavailable)
+		return
+	}
+	if acquireBudget(x) {
+		x.dropConnection(model.CauseOverloaded, http.StatusServiceUnavailable)
 		return
 	}
 	if access := x.policy.Access; access != nil && checkClientAddress(x, access) != nil {
-		x.dropConnection(http.StatusForbidden)
+		x.dropConnection(model.CauseDenied, http.StatusForbidden)
 		return
 	}
 
@@ -43,7 +48,7 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.
 	if x.gateway != nil {
 		backend := rule.ChooseBackend(rand.Int())
 		if backend == nil || backend.ErrorStatus != 0 {
-			x.dropConnection(http.StatusInternalServerError)
+			x.dropConnection(model.CauseInvalidRoute, http.StatusInternalServerError)
 			return
 		}
 		poolName = backend.Pool
@@ -54,9 +59,9 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.
 	backendConn, err := x.call.Connect(ctx, pool, opts)
 	if err != nil {
 		if errors.Is(err, upstream.ErrNoBackend) {
-			x.dropConnection(http.StatusServiceUnavailable)
+			x.dropConnection(model.CauseNoEndpoint, http.StatusServiceUnavailable)
 		} else {
-			x.dropConnection(http.StatusBadGateway)
+			x.dropConnection(upstream.DescribeFailure(err).Cause, http.StatusBadGateway)
 			x.reportFailure(pool.DisplayName(), err)
 		}
 		x.logDebug("ingress: TLS passthrough failed", err)
@@ -65,5 +70,6 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.
 	defer backendConn.Close()
 
 	x.respondWith(http.StatusOK) // only for the log and the metrics; nothing is sent
+	x.responseSource = fromBackend
 	wire.CopyBidirectional(ctx, client, backendConn, c.BodyReadTimeout)
 }

@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 
+	"minato/internal/model"
 	"minato/internal/proxy/upstream"
 	"minato/internal/route/table"
 )
@@ -12,7 +13,7 @@ import (
 // endpoint, it falls back to the rule's default backend or responds with an error.
 func choosePool(x *exchange) bool {
 	if static := x.policy.StaticResponse; static != nil { // a 404 that was postponed until after access control
-		return x.reject(static.Status, noRuleMessage)
+		return x.reject(model.CauseNoRoute, static.Status, noRuleMessage)
 	}
 
 	x.configureCall()
@@ -26,7 +27,7 @@ func choosePool(x *exchange) bool {
 		if backend != nil {
 			status = backend.ErrorStatus
 		}
-		return x.reject(status, "The rule for this address has no valid backend, or it is closed.")
+		return x.reject(model.CauseInvalidRoute, status, "The rule for this address has no valid backend, or it is closed.")
 	}
 
 	// A backend can have filters of its own, which may answer the request.
@@ -80,6 +81,7 @@ func (x *exchange) configureCall() {
 func (x *exchange) handleEmptyPool() (answered bool) {
 	fallback := x.routes.Pools.Get(x.rule.ErrorPool.OrZero())
 	if x.policy.DefaultBackend.Service != "" && fallback.Ready() {
+		x.recordCause(model.CauseNoEndpoint)
 		x.pool = fallback
 		x.errorPageStatus = http.StatusServiceUnavailable
 		return false

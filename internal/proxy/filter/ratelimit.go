@@ -32,7 +32,7 @@ func enforceRateLimits(x *exchange) bool {
 			status = cmp.Or(x.nginxClass.RateLimitStatus, status)
 		}
 	}
-	return x.reject(status, "This client has sent too many requests.")
+	return x.reject(model.CauseLimited, status, "This client has sent too many requests.")
 }
 
 // rateLimiterTable holds the rate limit state of each Ingress. Entries that are unused for limiterIdleTTL may be

@@ -1,13 +1,17 @@
 package filter
 
-import "net/http"
+import (
+	"net/http"
+
+	"minato/internal/model"
+)
 
 // rewriteTarget sets the method, path and query of the backend request, and applies the rule's rewrites to them. It
 // returns true if it has rejected the request.
 func rewriteTarget(x *exchange) bool {
 	path, err := x.rule.RewritePath(x.path)
 	if err != nil {
-		return x.reject(http.StatusBadRequest, "The path is ambiguous.")
+		return x.reject(model.CauseBadRequest, http.StatusBadRequest, "The path is ambiguous.")
 	}
 
 	x.out.Method = x.in.Method

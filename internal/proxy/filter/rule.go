@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 
+	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/route"
 	"minato/internal/route/table"
@@ -31,7 +32,8 @@ func findRule(x *exchange) bool {
 	// passthrough, which needs a connection of its own.
 	if result.Misdirected {
 		x.response.CloseConn = req.SNI == req.Host // SNI matches, so passthrough was enabled after the handshake
-		return x.reject(http.StatusMisdirectedRequest, "The backend of this host ends TLS. Open a connection for this host.")
+		return x.reject(model.CauseMisdirected, http.StatusMisdirectedRequest,
+			"The backend of this host ends TLS. Open a connection for this host.")
 	}
 	if result.TLSSettings != nil && x.checkHostTLS(req, result.TLSSettings) {
 		return true
@@ -45,7 +47,7 @@ func findRule(x *exchange) bool {
 	x.rule = cmp.Or(result.Rule, result.NotFoundRule)
 	if x.rule == nil {
 		x.applyProxyConfig(x.routes.Plan.Port(req.Port).ProxyConfig)
-		return x.reject(http.StatusNotFound, noRuleMessage)
+		return x.reject(model.CauseNoRoute, http.StatusNotFound, noRuleMessage)
 	}
 	return x.applyRule(result)
 }
@@ -60,7 +62,8 @@ func (x *exchange) applyRule(result table.Result) (answered bool) {
 	}
 
 	if x.rule.FailsClosed() {
-		return x.reject(http.StatusServiceUnavailable, "This address asks for a protection that is not available here.")
+		return x.reject(model.CauseInvalidRoute, http.StatusServiceUnavailable,
+			"This address asks for a protection that is not available here.")
 	}
 	return false
 }
@@ -73,19 +76,21 @@ func findGatewayRoute(x *exchange) bool {
 	port := LookupGatewayPort(plan, x.gateway, conn.TLS)
 	if port == nil || !portAccepts(port, conn) {
 		x.response.CloseConn = true
-		return x.reject(http.StatusMisdirectedRequest, "The listener of this connection has changed. Open a new one.")
+		return x.reject(model.CauseMisdirected, http.StatusMisdirectedRequest,
+			"The listener of this connection has changed. Open a new one.")
 	}
 	x.applyProxyConfig(port.ProxyConfig)
 
 	req := table.Request{Port: port.Number, SNI: conn.ServerName, Host: table.NormalizeHost(x.in.Host), Path: x.path}
 	result := plan.Lookup(req, x.variableFunc)
 	if result.Misdirected {
-		return x.reject(http.StatusMisdirectedRequest, "Another listener has this host. Open a connection for this host.")
+		return x.reject(model.CauseMisdirected, http.StatusMisdirectedRequest,
+			"Another listener has this host. Open a connection for this host.")
 	}
 
 	x.rule = result.Rule
 	if x.rule == nil {
-		return x.reject(http.StatusNotFound, "No route matches this request.")
+		return x.reject(model.CauseNoRoute, http.StatusNotFound, "No route matches this request.")
 	}
 	return x.applyRule(result)
 }

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/url"
 
+	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/route/table"
 )
@@ -12,19 +13,19 @@ import (
 // Otherwise it stores the normalized path in x.path.
 func checkSyntax(x *exchange) bool {
 	if x.in.Method == http.MethodConnect || (x.in.Method == http.MethodTrace && x.gateway == nil) {
-		return x.reject(http.StatusMethodNotAllowed, "This method is not served.")
+		return x.reject(model.CauseBadRequest, http.StatusMethodNotAllowed, "This method is not served.")
 	}
 
 	if !isValidRequestLine(x.in) || repeatsSingletonHeader(x.in.Header) {
 		x.response.CloseConn = true
-		return x.reject(http.StatusBadRequest,
+		return x.reject(model.CauseBadRequest, http.StatusBadRequest,
 			"The request line or the host is malformed, or a header such as Authorization appears twice.")
 	}
 
 	var err error
 	x.path, err = parsePath(x.in.Path)
 	if err != nil {
-		return x.reject(http.StatusBadRequest,
+		return x.reject(model.CauseBadRequest, http.StatusBadRequest,
 			"The path is ambiguous: NUL, unescaped backslashes and hidden steps to other folders are not served.")
 	}
 	return false

@@ -24,7 +24,8 @@ func (x *exchange) expandTemplate(t model.Template) string {
 // checkExpansionLimit responds with 500 if the templates expanded for this request have exceeded the size limit.
 func checkExpansionLimit(x *exchange) bool {
 	if x.expander.LimitExceeded() {
-		return x.reject(http.StatusInternalServerError, "The variables in the rules for this address are too long.")
+		return x.reject(model.CauseTooLarge, http.StatusInternalServerError,
+			"The variables in the rules for this address are too long.")
 	}
 	return false
 }

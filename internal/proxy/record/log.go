@@ -17,12 +17,13 @@ import (
 type Request struct {
 	StartTime                time.Time
 	Duration                 time.Duration
-	Source                   model.ObjectRef  // the Ingress or route; zero if no rule has matched
-	Gateway                  model.ObjectName // zero for requests on Ingress ports
-	Status                   int              // 0 if the client disconnected
-	BytesReceived, BytesSent int64            // body bytes only
-	Backend                  netip.AddrPort   // the last backend tried; zero if there was none
-	Retries                  int              // attempts after the first
+	Source                   model.ObjectRef     // the Ingress or route; zero if no rule has matched
+	Gateway                  model.ObjectName    // zero for requests on Ingress ports
+	Status                   int                 // 0 if the client disconnected
+	Cause                    model.ResponseCause // empty for an ordinary response of a backend
+	BytesReceived, BytesSent int64               // body bytes only
+	Backend                  netip.AddrPort      // the last backend tried; zero if there was none
+	Retries                  int                 // attempts after the first
 }
 
 // AccessLogger writes a line for each request.
@@ -52,6 +53,7 @@ type logLine struct {
 	RouteKind string    `json:"routeKind,omitempty"`
 	Route     string    `json:"route,omitempty"`
 	Backend   string    `json:"backend,omitempty"`
+	Cause     string    `json:"cause,omitempty"`
 }
 
 // Write logs a finished request.
@@ -72,6 +74,7 @@ func (l AccessLogger) Write(in *message.Request, client, requestID string, r *Re
 		Referer:   in.Header.Get("Referer"),
 		UserAgent: in.Header.Get("User-Agent"),
 		RequestID: requestID,
+		Cause:     string(r.Cause),
 	}
 	if r.Gateway.Name != "" {
 		line.Gateway = r.Gateway.String()

@@ -19,23 +19,27 @@ const KindIngress = "Ingress"
 // metricDescs holds the metric descriptors for either Ingresses or routes. Requests that match no rule have empty
 // labels.
 type metricDescs struct {
-	requests, responses, duration, bytesReceived, bytesSent, retries, activeRequests, malformedRequests *prometheus.Desc
+	requests, responses, causes, duration *prometheus.Desc
+	bytesReceived, bytesSent, retries     *prometheus.Desc
+	activeRequests, malformedRequests     *prometheus.Desc
 }
 
 var (
 	ingressDescs = newMetricDescs([]string{"namespace", "ingress"}, "Attempts at another backend than the first.",
 		"minato_ingress_requests_total", "minato_ingress_responses_total", "minato_ingress_request_duration_seconds",
 		"minato_ingress_received_bytes_total", "minato_ingress_sent_bytes_total", "minato_ingress_retries_total",
-		"minato_ingress_active_requests", "minato_ingress_malformed_requests_total")
+		"minato_ingress_active_requests", "minato_ingress_malformed_requests_total",
+		"minato_ingress_requests_by_cause_total")
 	routeDescs = newMetricDescs([]string{"namespace", "kind", "route"}, "Attempts after the first.",
 		"minato_gateway_requests_total", "minato_gateway_responses_total", "minato_gateway_request_duration_seconds",
 		"minato_gateway_received_bytes_total", "minato_gateway_sent_bytes_total", "minato_gateway_retries_total",
-		"minato_gateway_active_requests", "minato_gateway_malformed_requests_total")
+		"minato_gateway_active_requests", "minato_gateway_malformed_requests_total",
+		"minato_gateway_requests_by_cause_total")
 )
 
 // newMetricDescs builds the descriptors. It takes full metric names, so that a text search for a metric finds it.
 func newMetricDescs(labels []string, retriesHelp, requests, responses, duration, received, sent, retries,
-	active, malformed string) *metricDescs {
+	active, malformed, causes string) *metricDescs {
 	return &metricDescs{
 		requests: prometheus.NewDesc(requests,
 			"Requests that have ended, by class of status, such as 2xx; 0: the client went away.",
@@ -43,6 +47,9 @@ func newMetricDescs(labels []string, retriesHelp, requests, responses, duration,
 		responses: prometheus.NewDesc(responses,
 			"Requests that have ended, by status code, such as 404; 0: the client went away; other: above 599.",
 			append([]string{"code"}, labels...), nil),
+		causes: prometheus.NewDesc(causes,
+			"Requests that the proxy answered itself, or a backend with a 5xx status, by cause, such as no_endpoint.",
+			append([]string{"cause"}, labels...), nil),
 		duration: prometheus.NewDesc(duration, "Time from a request to the end of its response, WebSockets included.",
 			labels, nil),
 		bytesReceived:  prometheus.NewDesc(received, "Bytes in bodies of requests, without WebSockets.", labels, nil),
@@ -83,7 +90,8 @@ type seriesGroup[K comparable] struct {
 // them.
 type series struct {
 	byStatusClass                     [6]atomic.Uint64 // indexed by the first digit of the status
-	byStatusCode                      codeCounts
+	byStatusCode                      sparseCounts[int]
+	byCause                           sparseCounts[model.ResponseCause]
 	durationBuckets                   [len(durationBounds) + 1]atomic.Uint64
 	durationSumNanos                  atomic.Int64
 	bytesReceived, bytesSent, retries atomic.Uint64
@@ -179,7 +187,10 @@ func (m *Metrics) EndRequest(r *Request) {
 
 func (s *series) observe(r *Request) {
 	s.byStatusClass[min(r.Status/100, len(s.byStatusClass)-1)].Add(1)
-	s.byStatusCode.inc(r.Status)
+	s.byStatusCode.inc(min(r.Status, otherStatusCode))
+	if r.Cause != "" {
+		s.byCause.inc(r.Cause)
+	}
 
 	bucket := 0
 	seconds := r.Duration.Seconds()
@@ -198,7 +209,8 @@ func (s *series) observe(r *Request) {
 func (m *Metrics) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*metricDescs{ingressDescs, routeDescs} {
 		descs := []*prometheus.Desc{
-			d.requests, d.responses, d.duration, d.bytesReceived, d.bytesSent, d.retries, d.activeRequests, d.malformedRequests,
+			d.requests, d.responses, d.causes, d.duration, d.bytesReceived, d.bytesSent, d.retries,
+			d.activeRequests, d.malformedRequests,
 		}
 		for _, desc := range descs {
 			out <- desc
@@ -217,6 +229,11 @@ func (m *Metrics) Collect(out chan<- prometheus.Metric) {
 
 // collect sends the metrics of one Ingress or route: requests by status class and by code, durations and totals.
 func (s *series) collect(out chan<- prometheus.Metric, d *metricDescs, labels []string) {
+	collectCounter := func(desc *prometheus.Desc, firstLabel string, n uint64) {
+		out <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n),
+			append([]string{firstLabel}, labels...)...)
+	}
+
 	for class := range s.byStatusClass {
 		// Export 2xx to 5xx even at zero, because Prometheus's rate() misses the request that creates a series.
 		if n := s.byStatusClass[class].Load(); n > 0 || class >= 2 {
@@ -224,12 +241,20 @@ func (s *series) collect(out chan<- prometheus.Metric, d *metricDescs, labels []
 			if class == 0 {
 				status = "0"
 			}
-			out <- prometheus.MustNewConstMetric(d.requests, prometheus.CounterValue, float64(n),
-				append([]string{status}, labels...)...)
+			collectCounter(d.requests, status, n)
 		}
 	}
 
-	s.byStatusCode.collect(out, d.responses, labels)
+	for code, n := range s.byStatusCode.all {
+		name := strconv.Itoa(code)
+		if code == otherStatusCode {
+			name = "other"
+		}
+		collectCounter(d.responses, name, n)
+	}
+	for cause, n := range s.byCause.all {
+		collectCounter(d.causes, string(cause), n)
+	}
 
 	// Prometheus buckets are cumulative. The last counter has no upper bound, and adds only to the total.
 	var count uint64
@@ -253,44 +278,5 @@ func (s *series) collect(out chan<- prometheus.Metric, d *metricDescs, labels []
 	}
 }
 
-// codeCounts counts responses by status code. It is a lock-free linked list, because most routes see only two or three
-// codes.
-type codeCounts struct{ first atomic.Pointer[codeCount] }
-
-type codeCount struct {
-	code  int
-	count atomic.Uint64
-	next  codeCounts
-}
-
 // otherStatusCode replaces all status codes above 599, so that a backend cannot create unlimited series.
 const otherStatusCode = 600
-
-// inc counts one response, and appends an entry if the code is new.
-func (c *codeCounts) inc(code int) {
-	code = min(code, otherStatusCode)
-	// Walk the list. At its end, append an entry. If another goroutine appends first, continue with that entry.
-	for {
-		if c.first.Load() == nil {
-			c.first.CompareAndSwap(nil, &codeCount{code: code})
-		}
-
-		entry := c.first.Load()
-		if entry.code == code {
-			entry.count.Add(1)
-			return
-		}
-		c = &entry.next
-	}
-}
-
-func (c *codeCounts) collect(out chan<- prometheus.Metric, desc *prometheus.Desc, labels []string) {
-	for entry := c.first.Load(); entry != nil; entry = entry.next.first.Load() {
-		name := strconv.Itoa(entry.code)
-		if entry.code == otherStatusCode {
-			name = "other"
-		}
-		out <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(entry.count.Load()),
-			append([]string{name}, labels...)...)
-	}
-}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"syscall"
 
+	"minato/internal/model"
 	"minato/internal/proxy/message"
 )
 
@@ -23,39 +24,52 @@ type StatusError int
 
 func (e StatusError) Error() string { return fmt.Sprintf("the response has status %d", int(e)) }
 
-// DescribeFailure explains why an attempt failed. cause is one of a few fixed sentences, and detail is an optional
-// suffix for it. Neither quotes the backend's response, because a route's owner can see the text, and could otherwise
-// read from any server that the proxy can reach.
-func DescribeFailure(err error) (cause, detail string) {
-	if isDialError(err) {
-		detail = fmt.Sprintf(" (%.300s)", err)
-	}
+// Failure explains why an attempt failed. It never quotes the backend's response, because a route's owner can see the
+// text, and could otherwise read from any server that the proxy can reach.
+type Failure struct {
+	Cause  model.ResponseCause
+	Reason string // one of a few fixed sentences
+	Detail string // an optional suffix for Reason
+}
 
+// DescribeFailure classifies the error of an attempt.
+func DescribeFailure(err error) Failure {
+	var f Failure
+	f.Cause, f.Reason = classifyFailure(err)
+	if status, ok := errors.AsType[StatusError](err); ok {
+		f.Detail = fmt.Sprintf(" (%d)", int(status))
+	} else if isDialError(err) {
+		f.Detail = fmt.Sprintf(" (%.300s)", err)
+	}
+	return f
+}
+
+func classifyFailure(err error) (cause model.ResponseCause, reason string) {
 	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
 	_, handshakeFailed := errors.AsType[handshakeError](err)
-	status, badStatus := errors.AsType[StatusError](err)
+	_, badStatus := errors.AsType[StatusError](err)
 	switch {
 	case badStatus:
-		return "the response has an unexpected status", fmt.Sprintf(" (%d)", int(status))
+		return model.CauseBackendError, "the response has an unexpected status"
 	case errors.Is(err, ErrNoBackend):
-		return ErrNoBackend.Error(), ""
+		return model.CauseNoEndpoint, ErrNoBackend.Error()
 	case errors.Is(err, errPostgresTLSRefused):
-		return errPostgresTLSRefused.Error(), ""
+		return model.CauseTLS, errPostgresTLSRefused.Error()
 	case errors.Is(err, message.ErrUnprocessed):
-		return message.ErrUnprocessed.Error(), ""
+		return model.CauseReset, message.ErrUnprocessed.Error()
 	case notTLS:
-		return "the backend does not speak TLS", detail
+		return model.CauseTLS, "the backend does not speak TLS"
 	case handshakeFailed:
-		return "the TLS handshake with the backend has failed", detail
+		return model.CauseTLS, "the TLS handshake with the backend has failed"
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return "the port of the backend is closed", detail
+		return model.CauseRefused, "the port of the backend is closed"
 	case isDialError(err):
-		return "the backend cannot be reached", detail
+		return model.CauseUnreachable, "the backend cannot be reached"
 	case IsTimeout(err):
-		return "the backend did not answer in time", ""
+		return model.CauseTimeout, "the backend did not answer in time"
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET),
 		errors.Is(err, syscall.EPIPE):
-		return "the backend has closed the connection without a response", ""
+		return model.CauseReset, "the backend has closed the connection without a response"
 	}
-	return "the backend gave no valid response", ""
+	return model.CauseInvalidResponse, "the backend gave no valid response"
 }
