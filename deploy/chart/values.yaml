@@ -122,6 +122,7 @@ ingress:
 monitoring:
   monitors: false # create Service- and PodMonitors; this exposes the metrics on the node IPs, without authentication
   alerts: false # create a PrometheusRule
+  trafficAlerts: false # add alerts for your Services, Ingresses and routes that fail; needs alerts
   dashboard: false # create a ConfigMap with the Grafana dashboard
   labels: {} # the labels by which Prometheus selects monitors and rules, such as `release: kube-prometheus-stack`
   disabledAlerts: [] # names of alerts

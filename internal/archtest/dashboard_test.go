@@ -6,6 +6,7 @@ import (
 	"os"
 	"regexp"
 	"strconv"
+	"strings"
 	"testing"
 )
 
@@ -53,6 +54,42 @@ func TestDashboardNamesOnlyMetricsThatExist(t *testing.T) {
 				if !exported[m[2]] && !exported[m[1]+m[2]] {
 					t.Errorf("%s: nothing exports the metric %s", p.Title, n[1])
 				}
+			}
+		}
+	}
+}
+
+func TestAlertsPanelsAndTheManualKnowEveryResponseCause(t *testing.T) {
+	read := func(file string) string {
+		text, err := os.ReadFile("../../" + file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+
+	// The first block of constants has the failures.
+	definitions, manual := read("internal/model/responsecause.go"), read("docs/reference/ingress/monitoring.md")
+	endOfFailures := strings.Index(definitions, "\n)\n")
+	var failures []string
+	for _, m := range regexp.MustCompile(`ResponseCause = "(\w+)"`).FindAllStringSubmatchIndex(definitions, -1) {
+		cause := definitions[m[2]:m[3]]
+		if m[0] < endOfFailures {
+			failures = append(failures, cause)
+		}
+		if !strings.Contains(manual, "`"+cause+"`") {
+			t.Errorf("the manual lacks the cause %s", cause)
+		}
+	}
+
+	for _, file := range []string{"deploy/chart/files/traffic-alerts.yaml", "deploy/chart/files/dashboard.json"} {
+		lists := regexp.MustCompile(`cause[=!]~\\?"([\w|]+)`).FindAllStringSubmatch(read(file), -1)
+		if len(lists) == 0 {
+			t.Errorf("%s selects no causes", file)
+		}
+		for _, list := range lists {
+			if want := strings.Join(failures, "|"); list[1] != want {
+				t.Errorf("%s selects %s, but the failures are %s", file, list[1], want)
 			}
 		}
 	}

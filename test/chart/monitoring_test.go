@@ -22,7 +22,7 @@ func rulesOf(t *testing.T, values string) string {
 }
 
 func TestTheManualHasEveryAlertAndEveryMetricOfOne(t *testing.T) {
-	rules := rulesOf(t, "monitoring: {alerts: true}")
+	rules := rulesOf(t, "monitoring: {alerts: true, trafficAlerts: true}")
 	for page, pattern := range map[string]string{"operate/monitoring.md": `Minato\w+`,
 		"reference/metrics.md": `minato_\w+`} {
 		text, err := os.ReadFile("../../docs/" + page)
@@ -35,6 +35,24 @@ func TestTheManualHasEveryAlertAndEveryMetricOfOne(t *testing.T) {
 				t.Errorf("%s lacks %s", page, name)
 			}
 		}
+	}
+}
+
+func TestAlertsForTrafficAreOptional(t *testing.T) {
+	for values, want := range map[string]bool{
+		"alerts: true":                      false,
+		"alerts: true, trafficAlerts: true": true,
+		"alerts: true, trafficAlerts: true, disabledAlerts: [MinatoRouteFailing]": false,
+		"alerts: true, disabledAlerts: [MinatoRouteFailing]":                      false,
+	} {
+		if got := strings.Contains(rulesOf(t, "monitoring: {"+values+"}"), "MinatoRouteFailing"); got != want {
+			t.Errorf("with %s, the rules have the alert: %t", values, got)
+		}
+	}
+
+	_, err := installation{values: "monitoring: {trafficAlerts: true}"}.files(t)
+	if err == nil || !strings.Contains(err.Error(), "needs monitoring.alerts") {
+		t.Errorf("without alerts, the error is %v", err)
 	}
 }
 

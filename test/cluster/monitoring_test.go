@@ -14,7 +14,7 @@ import (
 	"minato/test/images/recipe"
 )
 
-// expectDashboard reads the agents with a real Prometheus, and checks that every query of the dashboard has a result.
+// expectDashboard reads the agents with a real Prometheus, and checks that the dashboard's queries have results.
 func (c *Cluster) expectDashboard(t *testing.T) {
 	t.Helper()
 	pods := "  static_configs:\n"
@@ -51,6 +51,9 @@ func (c *Cluster) expectDashboard(t *testing.T) {
 	variables := strings.NewReplacer("$node", ".*", "$__rate_interval", "1m")
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
+			if strings.Contains(target.Expr, "minato_gateway_") || strings.Contains(target.Expr, "_by_cause_") {
+				continue // this cluster has no Gateway and no failing request; test/walkthrough asks these queries
+			}
 			t.Log(panel.Title)
 			c.Outside.Eventually(t, "sh", "-c",
 				`curl -sS --data-urlencode "query=$1" 127.0.0.1:9090/api/v1/query | tee /dev/stderr | grep -q '"value":'`,

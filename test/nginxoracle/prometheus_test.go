@@ -3,70 +3,31 @@
 package nginxoracle
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/url"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"testing"
 	"time"
 
-	"minato/internal/sys/netns/netnstest"
-	"minato/internal/sys/testenv"
+	"minato/test/prometheus"
 )
 
 // startPrometheus lets Debian's Prometheus scrape minato as deploy/monitoring/ingress-nginx.yaml does. The result
 // returns the values of a query, and none while Prometheus is not ready.
 func startPrometheus(t *testing.T, minato *side) (query func(string) []string) {
 	t.Helper()
-	testenv.SkipUnlessSelected(t, "ci") // it downloads Prometheus
-	file, err := DownloadPrometheus(t.Context())
-	check(t, err)
-	dir := t.TempDir() // installed, the package would start a server
-	netnstest.Run(t, minato.ns, "dpkg-deb", "--extract", file, dir)
-
 	l, err := minato.ns.Listen(t.Context(), "tcp4", "127.0.0.1:10249")
 	check(t, err)
 	metrics := &http.Server{Handler: minato.metricsHandler()}
 	go metrics.Serve(l) // until it is closed
 	t.Cleanup(func() { metrics.Close() })
 
-	check(t, os.WriteFile(filepath.Join(dir, "config.yaml"), []byte(`
+	server := prometheus.Start(t, minato.ns, `
 global: {scrape_interval: 1s}
 scrape_configs:
 - job_name: ingress-nginx-controller-metrics
   static_configs: [{targets: ["127.0.0.1:10249"], labels: {namespace: kube-system}}]
-`), 0o600))
-	cmd := exec.Command(filepath.Join(dir, "usr/bin/prometheus"), "--config.file=config.yaml", "--storage.tsdb.path=data",
-		"--web.listen-address=127.0.0.1:9090")
-	cmd.Dir = dir
-	check(t, netnstest.Start(minato.ns, cmd))
-	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
-
-	client := http.Client{Transport: &http.Transport{DialContext: minato.ns.DialContext, DisableKeepAlives: true}}
-	return func(text string) (values []string) {
-		response, err := client.PostForm("http://127.0.0.1:9090/api/v1/query", url.Values{"query": {text}})
-		if err != nil {
-			return nil
-		}
-		defer response.Body.Close()
-		var answer struct {
-			Data struct {
-				Result []struct{ Value [2]json.RawMessage }
-			}
-		}
-		if response.StatusCode != http.StatusServiceUnavailable {
-			check(t, json.NewDecoder(response.Body).Decode(&answer))
-		}
-		for _, r := range answer.Data.Result {
-			if value := string(r.Value[1]); value != `"NaN"` {
-				values = append(values, value)
-			}
-		}
-		return values
-	}
+`)
+	return func(text string) []string { return server.Query(t, text) }
 }
 
 func TestPrometheusAnswersTheUsualQueries(t *testing.T) {

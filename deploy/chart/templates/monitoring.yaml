@@ -34,6 +34,9 @@ spec:
     - {action: drop, sourceLabels: [__name__], regex: nginx_ingress_controller_.*}
 {{- end }}
 
+{{- if and $values.trafficAlerts (not $values.alerts) }}
+  {{- fail "monitoring.trafficAlerts also needs monitoring.alerts: true" }}
+{{- end }}
 {{- if $values.alerts }}
 {{- $rules := (first (.Files.Get "files/alerts.yaml" | fromYaml).groups).rules }}
 {{- /* A job without a ready pod has no metrics, so only the values can say that it is needed. */}}
@@ -62,10 +65,12 @@ spec:
     "for" "5m" "labels" (dict "severity" "warning")
     "annotations" (dict "summary" "Leader election has no leader, so new LoadBalancer Services get no IP. Run `minato doctor`.")) }}
 {{- end }}
+{{- $traffic := (first (.Files.Get "files/traffic-alerts.yaml" | fromYaml).groups).rules }}
+{{- if $values.trafficAlerts }}{{ $rules = concat $rules $traffic }}{{ end }}
 {{- $enabled := list }}
 {{- $unknown := without ($values.disabledAlerts | default list) "MinatoJobNotServed" "MinatoNoAllocator" }}
+{{- range concat $rules $traffic }}{{ $unknown = without $unknown .alert }}{{ end }}
 {{- range $rules }}
-  {{- $unknown = without $unknown .alert }}
   {{- if not (has .alert $values.disabledAlerts) }}{{ $enabled = append $enabled . }}{{ end }}
 {{- end }}
 {{- with $unknown }}{{ fail (printf "monitoring.disabledAlerts has %s, but there is no such alert" (first .)) }}{{ end }}

@@ -1,4 +1,5 @@
-package nginxoracle
+// Package prometheus runs Debian's Prometheus for tests.
+package prometheus
 
 import (
 	"context"
@@ -9,8 +10,8 @@ import (
 	"minato/test/images/recipe"
 )
 
-// DownloadPrometheus returns the file of Debian's package, which it keeps in the cache of the test images.
-func DownloadPrometheus(ctx context.Context) (string, error) {
+// Download returns the file of Debian's package, which it keeps in the cache of the test images.
+func Download(ctx context.Context) (string, error) {
 	cache, err := recipe.Cache()
 	if err != nil {
 		return "", err
