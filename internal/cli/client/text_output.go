@@ -16,7 +16,7 @@ import (
 	"minato/internal/text/layout"
 )
 
-// textOutput formats the text output of explain and status for a terminal or a pipe.
+// textOutput formats the text output of a command for a terminal or a pipe.
 type textOutput struct{ layout.Layout }
 
 func (t *textOutput) addVerboseFlag(c *cobra.Command, usage string) {

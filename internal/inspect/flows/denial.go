@@ -38,20 +38,60 @@ func FromDenial(d netpol.Denial, mode netpol.Mode) Flow {
 		f.Protocol = "icmp"
 	}
 
-	verb := "denied"
 	if mode == netpol.Audit {
 		f.State = Audited
+	}
+
+	f.Reason = f.describeDenial() + "; " + plural.Count(int(d.Packets), "packet")
+	return f
+}
+
+// describeDenial says in which direction, and by which policies, the flow is denied.
+func (f Flow) describeDenial() string {
+	verb := "denied"
+	if f.State == Audited {
 		verb = "would be denied"
 	}
 
-	deniedBy := "NetworkPolicy " + strings.Join(plural.Truncate(d.Policies, 3), ", ")
-	if len(d.Policies) == 0 {
+	deniedBy := "NetworkPolicy " + strings.Join(plural.Truncate(f.Policies, 3), ", ")
+	if len(f.Policies) == 0 {
 		deniedBy = "earlier policies, or for a pod that is gone"
 	}
-
-	f.Reason = fmt.Sprintf("%s %s by %s; %s", d.Direction, verb, deniedBy, plural.Count(int(d.Packets), "packet"))
-	return f
+	return fmt.Sprintf("%s %s by %s", f.Direction, verb, deniedBy)
 }
+
+// ServicePorts finds the Service of a denial, which has only the address after DNAT.
+type ServicePorts map[frontendKey]string
+
+// NewServicePorts indexes the backends and frontends of all Services, or just of the Service named by only if that is
+// set. A backend of several Services counts for the first one.
+func NewServicePorts(s *model.Snapshot, only model.ServiceName) ServicePorts {
+	ports := ServicePorts{}
+	add := func(key frontendKey, svc *model.Service, port uint16) {
+		if ports[key] == "" {
+			ports[key] = formatDestination(svc.Name.String(), port, key.protocol.String())
+		}
+	}
+
+	for svc := range s.Services() {
+		if only != (model.ServiceName{}) && svc.Name != only {
+			continue
+		}
+		for _, p := range svc.Ports {
+			for b := range svc.Backends(p.Name, p.Protocol) {
+				add(frontendKey{b.Addr, p.Protocol}, svc, p.Port)
+			}
+		}
+		// Without DNAT, as for the DNS server of `minato up`, a denial has the frontend's address.
+		for _, f := range svc.Frontends {
+			add(frontendKey{f.Addr, f.Protocol}, svc, f.Addr.Port())
+		}
+	}
+	return ports
+}
+
+// Lookup returns the Service and port of a denial, such as "shop/web:80", or "" if it has none.
+func (p ServicePorts) Lookup(d netpol.Denial) string { return p[frontendKey{d.To, d.Protocol}] }
 
 // DenialAffectsService reports whether the destination of a denial is a backend or a ClusterIP of the Service.
 func DenialAffectsService(d netpol.Denial, s *model.Service) bool {

@@ -18,6 +18,8 @@ import (
 	"minato/internal/inspect/flows"
 	"minato/internal/inspect/flows/printer"
 	"minato/internal/inspect/report"
+	"minato/internal/model"
+	"minato/internal/source/kube"
 	"minato/internal/sys/controlsocket"
 )
 
@@ -53,7 +55,7 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 		Cluster:        c,
 		isWatch:        q.Watch,
 		cancelRequests: stop,
-		out:            printer.NewWriter(w, q.Output, q.Watch),
+		out:            printer.NewWriter(w, q.Output, q.Watch, printer.TerminalOf(q)),
 		query:          url.Values{"selector": {q.Selector}, "namespace": {q.Namespace}},
 	}
 	if q.Watch {
@@ -115,22 +117,25 @@ func (l *flowList) finish(ctx context.Context, nodes []node, errs []error) error
 	return errors.Join(l.out.End(l.emptyReason), missing)
 }
 
-// requestNodeFlows requests the connections of a node. clients maps the IPs of the node's pods to their names; it is
-// empty if the account may not list pods in all namespaces.
-func (l *flowList) requestNodeFlows(ctx context.Context, n node) (body io.ReadCloser, clients map[netip.Addr]string,
-	err error) {
+// nodeClients has the "namespace/name" of a node's pods and of their workloads, by the pods' IPs.
+type nodeClients struct {
+	pods, workloads map[netip.Addr]string
+}
+
+// requestNodeFlows requests the connections of a node. clients is empty if the account may not list pods in all
+// namespaces.
+func (l *flowList) requestNodeFlows(ctx context.Context, n node) (body io.ReadCloser, clients nodeClients, err error) {
 	err = n.tryAgents(func(p Pod) (err error) {
 		body, err = l.sendRequest(ctx, p, "/flows", l.query, l.longTimeout())
 		return err
 	})
 	if err != nil {
-		return nil, nil, err
+		return nil, clients, err
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, l.Timeout)
 	defer cancel()
 
-	clients = map[netip.Addr]string{}
 	list, err := l.api.CoreV1().Pods(metav1.NamespaceAll).List(ctx,
 		metav1.ListOptions{FieldSelector: "spec.nodeName=" + n.name, ResourceVersion: "0"})
 	if err != nil {
@@ -138,21 +143,25 @@ func (l *flowList) requestNodeFlows(ctx context.Context, n node) (body io.ReadCl
 		return body, clients, nil
 	}
 
+	var pods []model.Pod
+	clients.pods = map[netip.Addr]string{}
 	for _, pod := range list.Items {
+		pods = append(pods, kube.ConvertPod(&pod))
 		if pod.Spec.HostNetwork || pod.Status.Phase != corev1.PodRunning {
 			continue
 		}
 		for _, ip := range pod.Status.PodIPs {
 			if a, err := netip.ParseAddr(ip.IP); err == nil {
-				clients[a] = pod.Namespace + "/" + pod.Name
+				clients.pods[a] = pod.Namespace + "/" + pod.Name
 			}
 		}
 	}
+	clients.workloads = flows.WorkloadsByAddr(pods)
 	return body, clients, nil
 }
 
 // printFlows prints the connections that a node sends. It returns nil at the end of a complete list.
-func (l *flowList) printFlows(body io.Reader, clients map[netip.Addr]string) error {
+func (l *flowList) printFlows(body io.Reader, clients nodeClients) error {
 	if l.isWatch {
 		l.withOutputLock(l.out.Begin)
 	}
@@ -182,7 +191,8 @@ func (l *flowList) printFlows(body io.Reader, clients map[netip.Addr]string) err
 		case printer.EventMissed:
 			l.withOutputLock(func() error { return l.out.WriteMissed(f.Node) })
 		default:
-			f.ClientPod = clients[f.Client.Addr()]
+			f.ClientPod = clients.pods[f.Client.Addr()]
+			f.ClientWorkload = clients.workloads[f.Client.Addr()]
 			l.withOutputLock(func() error { return l.out.WriteFlow(f) })
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"minato/internal/apply/status"
 	"minato/internal/cluster/nodes"
 	"minato/internal/gather/podlookup"
+	"minato/internal/inspect/flows"
 	"minato/internal/inspect/flows/printer"
 	"minato/internal/inspect/report"
 	"minato/internal/inspect/show"
@@ -123,6 +124,7 @@ func (c control) handleFlows(ctx context.Context, q controlsocket.Query, w io.Wr
 		Snapshot:          c.Source.Current,
 		NodeLocalServices: c.NodeLocalServices,
 		ServiceFilter:     filter,
+		Terminal:          printer.TerminalOf(q),
 		Output:            q.Output,
 		Watch:             q.Watch,
 		PodNames:          map[netip.Addr]string{},
@@ -142,7 +144,9 @@ func (c control) handleFlows(ctx context.Context, q controlsocket.Query, w io.Wr
 	}
 
 	pods := c.NewPodLookup(ctx)
-	for _, pod := range pods.PodsInNamespace("") {
+	allPods := pods.PodsInNamespace("")
+	cfg.Workloads = flows.WorkloadsByAddr(allPods)
+	for _, pod := range allPods {
 		if !pod.HostNetwork {
 			cfg.PodNames[pod.Addr] = pod.Namespace + "/" + pod.Name
 		}

@@ -51,9 +51,16 @@ func (p *printer) printDenials(event string, denials []netpol.Denial, missed []s
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
+	var ports flows.ServicePorts // only the summary needs them
+	if p.out.summary != nil && len(denials) > 0 {
+		ports = flows.NewServicePorts(p.Snapshot(), p.ServiceFilter)
+	}
+
 	for i := 0; i < len(denials) && p.writeErr == nil; i++ {
 		f := flows.FromDenial(denials[i], p.PolicyMode)
 		f.Event = event
+		f.ClientWorkload = p.Workloads[f.Client.Addr()]
+		f.DeniedService = ports.Lookup(denials[i])
 		p.writeErr = p.out.WriteFlow(f)
 	}
 	for i := 0; i < len(missed) && p.writeErr == nil; i++ {

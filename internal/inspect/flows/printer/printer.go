@@ -33,6 +33,8 @@ type Config struct {
 	NodeLocalServices map[model.ServiceName]bool // Services that each node serves locally, without endpoints
 	ServiceFilter     model.ServiceName          // if set, only this Service's connections are printed
 	PodNames          map[netip.Addr]string      // names of pods that are clients
+	Workloads         map[netip.Addr]string      // the workloads of these pods
+	Terminal          Terminal                   // the zero value is a pipe
 	Output            string                     // controlsocket.OutputText, or a format that prints one object per line
 	// Watch prints connections as they begin and end, until the context is done or writing fails.
 	Watch bool
@@ -55,7 +57,7 @@ type printer struct {
 
 // Print writes the connections to w.
 func Print(ctx context.Context, w io.Writer, cfg Config) error {
-	p := &printer{Config: cfg, out: NewWriter(w, cfg.Output, cfg.Watch)}
+	p := &printer{Config: cfg, out: NewWriter(w, cfg.Output, cfg.Watch, cfg.Terminal)}
 	if cfg.Watch {
 		return p.watch(ctx)
 	}
@@ -176,6 +178,7 @@ func (p *printer) printEntry(node Node, event string, entry flows.ConntrackEntry
 	}
 
 	flow.Event = event
+	flow.ClientWorkload = p.Workloads[flow.Client.Addr()]
 	p.writeErr = p.out.WriteFlow(flow)
 	return p.writeErr
 }

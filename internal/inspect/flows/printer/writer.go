@@ -7,23 +7,48 @@ import (
 
 	"minato/internal/inspect/flows"
 	"minato/internal/sys/controlsocket"
+	"minato/internal/text/layout"
 )
 
 // EventMissed is the event type which reports that a node has lost events.
 const EventMissed = "missed"
 
-// Writer writes connections as a table, or as one object per line. It is not safe for concurrent use.
-type Writer struct {
-	w      io.Writer
-	format string
-	table  *flows.TableWriter // writes to w; nil if the output is JSON or YAML
+// Terminal describes the terminal that a list of connections goes to.
+type Terminal struct {
+	layout.Layout
+	Namespace string // if set, the summary has only the traffic from or to this namespace
 }
 
-// NewWriter returns a Writer for one of controlsocket's output formats.
-func NewWriter(w io.Writer, output string, watch bool) *Writer {
-	out := &Writer{w: w, format: output}
-	if output == controlsocket.OutputText {
-		out.table = flows.NewTableWriter(w, watch)
+// TerminalOf returns the Terminal of a request.
+func TerminalOf(q controlsocket.Query) Terminal {
+	t := Terminal{Layout: layout.Layout{Width: q.TerminalWidth, Verbose: q.Verbose}}
+	// With a selector, the namespace only completes the name of the Service.
+	if q.Selector == "" {
+		t.Namespace = q.Namespace
+	}
+	return t
+}
+
+// Writer writes connections as a summary, as a table, or as one object per line. It is not safe for concurrent use.
+type Writer struct {
+	w       io.Writer
+	format  string
+	width   int
+	table   *flows.TableWriter // writes to w; nil if the output is JSON or YAML
+	summary *flows.Summary     // if set, it collects the flows instead of table
+}
+
+// NewWriter returns a Writer for one of controlsocket's output formats. On a terminal, it summarizes a list unless the
+// user has asked for single connections.
+func NewWriter(w io.Writer, output string, watch bool, terminal Terminal) *Writer {
+	out := &Writer{w: w, format: output, width: terminal.Width}
+	if output != controlsocket.OutputText {
+		return out
+	}
+
+	out.table = flows.NewTableWriter(w, watch)
+	if terminal.IsCompact() && !watch {
+		out.summary = &flows.Summary{Namespace: terminal.Namespace}
 	}
 	return out
 }
@@ -37,6 +62,10 @@ func (w *Writer) Begin() error {
 }
 
 func (w *Writer) WriteFlow(f flows.Flow) error {
+	if w.summary != nil {
+		w.summary.Add(f.Observation())
+		return nil
+	}
 	if w.table != nil {
 		return w.table.Print(f)
 	}
@@ -47,7 +76,7 @@ func (w *Writer) WriteFlow(f flows.Flow) error {
 func (w *Writer) WriteMissed(node string) error {
 	const text = "events were lost; this list is incomplete"
 	if w.table != nil {
-		_, err := fmt.Fprintf(w.w, "%s: %s\n", node, text)
+		_, err := fmt.Fprintln(w.w, layout.Wrap(node+": ", text, w.width))
 		return err
 	}
 	return w.writeObject(map[string]string{"event": EventMissed, "node": node, "reason": text})
@@ -56,6 +85,8 @@ func (w *Writer) WriteMissed(node string) error {
 // End finishes a list. If the table has no rows, it prints emptyMessage instead, or nothing if that is "".
 func (w *Writer) End(emptyMessage string) error {
 	switch {
+	case w.summary != nil:
+		return w.endSummary(emptyMessage)
 	case w.table == nil, w.table.IsEmpty() && emptyMessage == "":
 		return nil
 	case w.table.IsEmpty():
@@ -63,6 +94,29 @@ func (w *Writer) End(emptyMessage string) error {
 		return err
 	}
 	return w.table.Flush()
+}
+
+// summaryFooter names the failure that a summary cannot show, so that a table full of "ok" does not mislead.
+const summaryFooter = "-v lists single connections. Refused connections are not listed; " +
+	"look for their cause with `minato explain --all -A`."
+
+func (w *Writer) endSummary(emptyMessage string) error {
+	if w.summary.IsEmpty() {
+		if emptyMessage == "" {
+			return nil
+		}
+		if w.summary.Namespace != "" {
+			emptyMessage = "no connection from or to namespace " + w.summary.Namespace + " is open or remembered"
+		}
+		_, err := fmt.Fprintln(w.w, layout.Wrap("", emptyMessage, w.width))
+		return err
+	}
+
+	if err := w.summary.Print(w.w, w.width); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(w.w, "\n"+layout.Wrap("", summaryFooter, w.width))
+	return err
 }
 
 // writeObject writes a value on one line. In YAML, the line is an item of a list.
