@@ -93,6 +93,27 @@ func TestAWrongWordEndsWith2AndSaysWhatWasMeant(t *testing.T) {
 	}
 }
 
+func TestCommandsOfMinikubeAndKindLeadToOurs(t *testing.T) {
+	for line, want := range map[string]string{
+		"start":                     `unknown command "start"; did you mean "up"?`,
+		"start --driver=docker":     `unknown command "start"; did you mean "up"?`,
+		"help start":                `unknown command "start"; did you mean "up"?`,
+		"stop":                      `unknown command "stop"; did you mean "down"?`,
+		"create cluster --name lab": `unknown command "create cluster"; did you mean "up"?`,
+		"create deployment web":     `unknown command "create"; did you mean "kubectl create"?`,
+		"delete cluster":            `unknown command "delete cluster"; did you mean "delete"?`,
+		"load docker-image web":     `unknown command "load"; did you mean "image load"?`,
+		"node delete node2":         `unknown command "node delete"; did you mean "node remove"?`,
+		"tunnel":                    `unknown command "tunnel"; this machine reaches LoadBalancer IPs without a tunnel`,
+	} {
+		_, err := execute(strings.Fields(line)...)
+		var exit *client.ExitError
+		if !errors.As(err, &exit) || exit.Code != client.ExitUsage || err.Error() != want {
+			t.Errorf("minato %s\n got %v\nwant %s", line, err, want)
+		}
+	}
+}
+
 func TestAVerbThatOnlyHasVerbsListsThem(t *testing.T) {
 	for line, want := range map[string]string{
 		"": "Run a cluster on this machine:\n  backup ", "node": "Available Commands:", "image": "Available Commands:",

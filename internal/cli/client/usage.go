@@ -21,6 +21,9 @@ func installUsageErrors(c *cobra.Command) {
 	} else if check := c.Args; check != nil {
 		c.Args = func(c *cobra.Command, args []string) error {
 			if err := check(c, args); err != nil {
+				if foreign := foreignCommandError(c, args); foreign != nil {
+					return foreign
+				}
 				if strings.Contains(err.Error(), "arg(s)") { // "accepts 1 arg(s), received 0"
 					err = errors.New("wrong number of arguments")
 				}
@@ -40,6 +43,9 @@ func installUsageErrors(c *cobra.Command) {
 func rejectUnknownCommand(c *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
+	}
+	if err := foreignCommandError(c, args); err != nil {
+		return err
 	}
 	if !c.HasParent() && slices.Contains(kubectlCommands(), args[0]) {
 		return unknownWordError(c, "command", args[0], []string{"kubectl " + args[0]})
