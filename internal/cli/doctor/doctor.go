@@ -38,6 +38,10 @@ type Options struct {
 	HostIsNode bool // this machine itself is the node
 }
 
+func (o Options) runAsRootFix() string {
+	return "run it as root: " + cmp.Or(o.RootCommand, "sudo minato doctor")
+}
+
 // check examines one property of the machine. If run returns an error, the result is a warning that the check could not
 // be performed.
 type check struct {
@@ -97,7 +101,7 @@ func runChecks(ctx context.Context, sys System, opts Options, include func(check
 			f = Finding{
 				Level:   Warn,
 				Message: "cannot be checked: " + err.Error(),
-				Fix:     "run it as root: " + cmp.Or(opts.RootCommand, "sudo minato doctor"),
+				Fix:     opts.runAsRootFix(),
 			}
 		}
 		f.Check = c.name

@@ -34,6 +34,7 @@ type fake struct {
 	readOnly  bool
 	openFiles uint64
 	unsynced  bool
+	notRoot   bool
 	foreign   bool // the files belong to another user namespace
 	now       time.Time
 }
@@ -87,6 +88,7 @@ func (f *fake) ProbeServiceFeatures() []Feature                 { return f.featu
 func (f *fake) ProbeNodeFeatures() []Feature                    { return f.links }
 func (f *fake) InspectFirewall() (nodes.PreflightResult, error) { return f.firewall, f.lookErr }
 func (f *fake) TryListen(address string) error                  { return f.listen["tcp "+address] }
+func (f *fake) IsRoot() bool                                    { return !f.notRoot }
 func (f *fake) IsOwnedByRoot(string) bool                       { return !f.foreign }
 func (f *fake) PortOwner(uint16) string                         { return "dnsmasq (process 7)" }
 func (f *fake) FreeSpace(string) (uint64, bool, error)          { return f.free, f.readOnly, nil }
@@ -133,6 +135,12 @@ func TestFindings(t *testing.T) {
 		{"systemd with cgroups version 1", func(f *fake) {
 			f.files["/proc/mounts"] = "tmpfs /sys/fs/cgroup tmpfs ro 0 0\ncgroup /sys/fs/cgroup/memory cgroup rw,memory 0 0\n"
 		}, "privileges", OK, "root may", ""},
+		{"a user without privileges", func(f *fake) { f.notRoot = true }, "privileges", Warn, "you are not root",
+			"sudo minato doctor"},
+		{"a user in a container where even root has no privileges", func(f *fake) {
+			f.notRoot = true
+			f.files["/proc/self/status"] = "CapBnd:\t00000000a80425fb\n"
+		}, "privileges", Fail, "even root", "--privileged"},
 		{"a kernel without numgen", func(f *fake) { f.features[1].Err = unix.ENOENT }, "nf_tables", Fail,
 			"numgen: no such file", "CONFIG_NFT_NUMGEN"},
 		{"a kernel that was built without it", func(f *fake) {

@@ -47,9 +47,19 @@ func checkKernelVersion(_ context.Context, s System, _ Options) (Finding, error)
 	return okFinding("Linux %s", release)
 }
 
-// checkPrivileges checks that root may change networks, mounts and cgroups, which a container can forbid. The check
+// checkPrivileges checks that the user may start a cluster. A user who is not root only gets a warning, because the
+// machine itself is fine.
+func checkPrivileges(_ context.Context, s System, opts Options) (Finding, error) {
+	finding, err := checkRootPrivileges(s)
+	if err == nil && finding.Level == OK && !s.IsRoot() {
+		return warnFinding(opts.runAsRootFix(), "you are not root; `minato up` and some of these checks need root")
+	}
+	return finding, err
+}
+
+// checkRootPrivileges checks that root may change networks, mounts and cgroups, which a container can forbid. The check
 // itself does not need root: it only reads the capability bounding set and the cgroup mounts.
-func checkPrivileges(_ context.Context, s System, _ Options) (Finding, error) {
+func checkRootPrivileges(s System) (Finding, error) {
 	const fixPrivileged = "in a container, start the container with --privileged (Compose: privileged: true)"
 	status, err := s.ReadFile("/proc/self/status")
 	if err != nil {

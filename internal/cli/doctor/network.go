@@ -62,7 +62,7 @@ func checkAddressRanges(_ context.Context, s System, _ Options) (Finding, error)
 	case err != nil:
 		return Finding{}, err
 	}
-	return okFinding("free, or used by this instance")
+	return okFinding("no other network uses the node, pod and Service CIDRs")
 }
 
 // checkFirewalls reports the host's firewalls. It warns if minato cannot add its own exceptions to one of them.
@@ -79,7 +79,7 @@ func checkFirewalls(_ context.Context, s System, _ Options) (Finding, error) {
 		return okFinding("%s; minato up allows the nodes, and minato delete removes the exception",
 			strings.Join(preflight.OpenedFirewalls, ", "))
 	}
-	return okFinding("none that drops forwarded packets")
+	return okFinding("no firewall drops forwarded packets")
 }
 
 // checkKubeletPort detects another Kubernetes cluster on this machine by its kubelet port, 10250. That works even
@@ -118,7 +118,7 @@ func checkHTTPPorts(_ context.Context, s System, opts Options) (Finding, error) 
 			return Finding{}, err
 		}
 	}
-	return okFinding("free, and 443 too")
+	return okFinding("ports 80 and 443 are free")
 }
 
 func checkAPIPort(_ context.Context, s System, opts Options) (Finding, error) {

@@ -55,7 +55,7 @@ func CheckSavedNFTables(_ context.Context, s System, _ Options) (Finding, error)
 	}
 
 	if len(problems) == 0 {
-		return okFinding("the saved firewall has no table of minato")
+		return okFinding("the saved firewall rules contain none of minato's tables")
 	}
 
 	return warnFinding("delete these tables from the file, or save it again from: "+SaveFirewallCommand,

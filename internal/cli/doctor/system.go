@@ -21,6 +21,7 @@ import (
 // System gives the checks access to the machine. Host is the real implementation.
 type System interface {
 	ReadFile(path string) ([]byte, error)
+	IsRoot() bool
 	IsOwnedByRoot(path string) bool
 	LookPath(program string) (string, error)
 	Output(ctx context.Context, program string, args ...string) (string, error)
@@ -44,6 +45,9 @@ type Host struct {
 
 // ReadFile is os.ReadFile.
 func (Host) ReadFile(path string) ([]byte, error) { return os.ReadFile(path) }
+
+// IsRoot reports whether this process runs as the root user of its user namespace.
+func (Host) IsRoot() bool { return os.Geteuid() == 0 }
 
 // IsOwnedByRoot reports whether a file is owned by the root user of this user namespace.
 func (Host) IsOwnedByRoot(path string) bool {
