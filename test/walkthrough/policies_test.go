@@ -117,7 +117,7 @@ func (s guardedShop) usualPolicies(t *testing.T) {
 	applyPolicy(t, s.World, "default", "dns", allowDNS)
 	applyPolicy(t, s.World, "default", "nginx", allowNginx)
 	s.await(t, "name", "proxy")
-	wantText(t, mustVerb(t, s.World, "status"), "4 in the mode enforce")
+	wantText(t, mustVerb(t, s.World, "status"), "4 enforced")
 	mustVerb(t, s.World, "diff")
 	mustVerb(t, s.World, "explain", "--all", "-n", "default")
 }

@@ -99,12 +99,12 @@ func (c ClusterComponent) State() string {
 	switch {
 	case len(c.Outages) > 0:
 		return "not served"
+	case len(c.ServedBy) > 0:
+		return "ok"
 	case !c.Needed:
 		return "ok; not needed"
-	case len(c.ServedBy) == 0:
-		return "ok; served by software that minato does not know"
 	}
-	return "ok"
+	return "ok; served by software that minato does not know"
 }
 
 // WriteComponents prints an empty line and a table of the components. It prints nothing if there are none.

@@ -242,11 +242,20 @@ func dnsServerName(c *Cluster, target *corev1.ObjectReference) string {
 	return "another server"
 }
 
-// assessLoadBalancer records whether MetalLB or the agents announce addresses, and reports outages. The component is
-// required only if there are pools and Services that use them. Without pools, a cloud provider may serve the load
-// balancers.
+// assessLoadBalancer records which software serves LoadBalancer Services, and reports outages.
 func assessLoadBalancer(c *Cluster, status *report.ClusterComponent) {
 	status.Name = report.ComponentLoadBalancer
+	assessPools(c, status)
+
+	// ServiceLB announces no address of a pool, so it is added last, where it cannot hide an outage of the pools.
+	if runsServiceLB(c) {
+		status.AddProvider("ServiceLB")
+	}
+}
+
+// assessPools records whether MetalLB or the agents announce addresses, and reports outages. The component is required
+// only if there are pools and Services that use them. Without pools, a cloud provider may serve the load balancers.
+func assessPools(c *Cluster, status *report.ClusterComponent) {
 	status.Needed = c.hasPools() && len(agentLoadBalancers(c)) > 0
 
 	isReady := func(d *appsv1.DaemonSet) bool { return !IsStopped(d) && d.Status.NumberReady > 0 }

@@ -79,6 +79,10 @@ func TestWhoServesEachJob(t *testing.T) {
 
 		"MetalLB": {more: preflighttest.MetalLBManifests + ready(balancers),
 			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[MetalLB] ingress[]"},
+		"ServiceLB": {more: serviceLB("web"), words: "ServiceLB    ok\n",
+			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[ServiceLB] ingress[]"},
+		"ServiceLB does not serve the pools": {more: balanced + agents(balancers) + serviceLB("web"),
+			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[ServiceLB]! ingress[]", words: "nor an agent announces"},
 		"the agents announce": {more: balanced + ready(balancers),
 			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent] ingress[]"},
 		"no agent is ready": {more: balanced + agents(balancers), words: "nor an agent announces",

@@ -42,7 +42,12 @@ type policyState struct {
 	Mode  netpol.Mode `json:"mode"`
 }
 
-func (p policyState) String() string { return fmt.Sprintf("%d in the mode %s", p.Count, p.Mode) }
+func (p policyState) String() string {
+	if p.Mode == netpol.Enforce {
+		return fmt.Sprintf("%d enforced", p.Count)
+	}
+	return fmt.Sprintf("%d not enforced (--network-policy %s)", p.Count, p.Mode)
+}
 
 // currentStatus collects the current state of every component.
 func (c control) currentStatus(now time.Time) clusterStatus {

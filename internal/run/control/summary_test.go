@@ -51,7 +51,7 @@ warning   node1: dns: the Corefile is ignored
 warning   bgp: the BGP session of node2 with peer tor is
           down
 checked   4 components ok
-policies  2 in the mode enforce
+policies  2 enforced
 bgp       1 of 2 sessions up
 api       https://127.0.0.1:6443
 more      -v shows the full tables
@@ -89,6 +89,15 @@ more       -v shows the full tables
 			"\n"+written(t, s, controlsocket.Query{Output: controlsocket.OutputText, TerminalWidth: 60})); d != "" {
 			t.Errorf("%s (-want +got):\n%s", name, d)
 		}
+	}
+}
+
+func TestStatusSaysWhyPoliciesAreNotEnforced(t *testing.T) {
+	s := twoNodes()
+	s.Policies = &policyState{Count: 1, Mode: "audit"}
+	got := written(t, s, controlsocket.Query{Output: controlsocket.OutputText, TerminalWidth: 80})
+	if !strings.Contains(got, "policies  1 not enforced (--network-policy audit)\n") {
+		t.Errorf("got\n%s", got)
 	}
 }
 
