@@ -99,6 +99,8 @@ func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.C
 	})
 	if err != nil {
 		fmt.Fprintln(stderr, "minato:", err) // print it here, because WithGracefulInterrupt would hide it
+	} else {
+		fmt.Fprintln(stderr, stoppedMessage(inst))
 	}
 	return client.ErrInterrupted
 }

@@ -10,6 +10,7 @@ import (
 
 	"minato/internal/cli/client"
 	"minato/internal/cli/doctor"
+	"minato/internal/run/instance"
 	"minato/internal/run/teardown"
 )
 
@@ -29,13 +30,31 @@ func downCommand(o *options) *cobra.Command {
 			if err := checkCanManage(inst); err != nil {
 				return err
 			}
-			return teardown.Down(c.Context(), inst, grace, c.ErrOrStderr())
+			if err := teardown.Down(c.Context(), inst, grace, c.ErrOrStderr()); err != nil {
+				return err
+			}
+
+			fmt.Fprintln(c.ErrOrStderr(), stoppedMessage(inst))
+			return nil
 		}),
 	}
 
 	c.Flags().Var(client.SingleValue(&grace, "", parseGracePeriod), "grace",
 		"maximum grace period for each pod, such as 5s; 0 also skips the hooks (default: each pod's own grace period)")
 	return c
+}
+
+// stoppedMessage returns the last line of `minato down`.
+func stoppedMessage(inst instance.Instance) string {
+	if _, hasConfig, err := inst.LoadConfig(); err == nil && !hasConfig {
+		return missingInstanceMessage(inst)
+	}
+	return fmt.Sprintf("instance %s stopped, and its state is kept; start it again with `sudo minato up%s`",
+		inst.Name, nameFlag(inst))
+}
+
+func missingInstanceMessage(inst instance.Instance) string {
+	return fmt.Sprintf("instance %s does not exist (no state in %s)", inst.Name, inst.StateDir)
 }
 
 // parseGracePeriod parses the --grace flag of `minato down`. An empty value means no limit.
@@ -95,7 +114,7 @@ func deleteCommand(o *options) *cobra.Command {
 
 			switch {
 			case nothingToDelete:
-				fmt.Fprintf(c.ErrOrStderr(), "instance %s does not exist (no state in %s)\n", inst.Name, inst.StateDir)
+				fmt.Fprintln(c.ErrOrStderr(), missingInstanceMessage(inst))
 			case keepImages:
 				fmt.Fprintf(c.ErrOrStderr(), "instance %s deleted; its images stay until `minato delete --name %[1]s "+
 					"--state-dir %s`\n", inst.Name, inst.StateDir)

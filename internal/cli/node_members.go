@@ -37,7 +37,7 @@ func (o *options) addNodeCommand() *cobra.Command {
 				if cfg, node, err = cfg.WithNode(node); err != nil {
 					return cfg, "", err
 				}
-				message := fmt.Sprintf("node %s is added, at %s", node.Name, joinWithCommas(node.Addrs))
+				message := fmt.Sprintf("added %s at %s", node.Name, joinWithCommas(node.Addrs))
 				return cfg, message, api.ValidateNewNode(c.Context(), node.Name, node.Addrs)
 			})
 		}),
@@ -67,7 +67,7 @@ func (o *options) removeNodeCommand() *cobra.Command {
 				if err == nil {
 					err = o.drainNode(c.Context(), api, drainOpts, grace)
 				}
-				return cfg, "node " + drainOpts.Node + " is removed", err
+				return cfg, "removed " + drainOpts.Node, err
 			})
 		}),
 	}
@@ -188,5 +188,5 @@ func parseNode(text string) (instance.Node, error) {
 func changedNodesError(inst instance.Instance, old instance.Config) error {
 	return fmt.Errorf("--nodes/--node cannot change after the first start, and the nodes are %s; omit the flag, and "+
 		"then use `sudo minato node add%[2]s` or `sudo minato node remove NODE%[2]s`",
-		strings.Join(old.NodeNames(), ", "), (&client.Options{Name: inst.Name}).NameFlag())
+		strings.Join(old.NodeNames(), ", "), nameFlag(inst))
 }

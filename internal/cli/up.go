@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -108,7 +109,13 @@ func upCommand(o *options) *cobra.Command {
 
 		logOptions := &slog.HandlerOptions{Level: f.logLevel, ReplaceAttr: redact.LogAttr}
 		log := slog.New(slog.NewTextHandler(c.ErrOrStderr(), logOptions))
-		runOpts := run.Options{Log: log, Owner: fileOwner(), Replace: f.replace, FixedAPIPort: c.Flags().Changed("api-port")}
+		runOpts := run.Options{
+			Log:          log,
+			Owner:        fileOwner(),
+			Replace:      f.replace,
+			FixedAPIPort: c.Flags().Changed("api-port"),
+			NextSteps:    nextSteps(inst, cfg),
+		}
 		err = runInForeground(c.Context(), inst, cfg, runOpts, previous, c.ErrOrStderr())
 		if errors.Is(err, machine.ErrAddressChanged) {
 			log.Warn("restarting", "error", err)
@@ -122,6 +129,16 @@ func upCommand(o *options) *cobra.Command {
 	})
 	return c
 }
+
+// nextSteps returns the last lines of `minato up`: where kubectl finds the cluster, and what to try first.
+func nextSteps(inst instance.Instance, cfg instance.Config) string {
+	kubeconfig := cmp.Or(cfg.Kubeconfig, inst.KubeconfigPath())
+	return fmt.Sprintf("the current context in %s is now %q\n", kubeconfig, inst.KubeContext()) +
+		fmt.Sprintf("next, try `minato kubectl%s get nodes` or `minato tutorial%[1]s`", nameFlag(inst))
+}
+
+// nameFlag returns the --name flag that a suggested command needs for inst, with a leading space, or "".
+func nameFlag(inst instance.Instance) string { return (&client.Options{Name: inst.Name}).NameFlag() }
 
 // printSettingNotes tells the user where the effective settings differ from the flags they gave, such as remembered or
 // ignored flags.

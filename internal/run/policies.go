@@ -124,7 +124,7 @@ func (e *lazyEnforcer) start(p *lifecycle.Process) {
 // awaitInitialSync waits until the stored policies are enforced, and tells the user if they are not.
 func (e *lazyEnforcer) awaitInitialSync(ctx context.Context, reporter *progress.Reporter) {
 	if err := e.Sync(ctx); err != nil {
-		reporter.Printf("  problem: the NetworkPolicies are not in force: %v", err)
+		reporter.Printf("  problem: the NetworkPolicies are not enforced: %v", err)
 	}
 	if text := e.ModeWarning(); text != "" {
 		reporter.Printf("  warning: %s", text)

@@ -23,8 +23,9 @@ func (r *runner) cleanUpRemovedNodes() {
 		r.Printf("  warning: %v", err)
 	}
 	for _, name := range removed {
-		if err := r.Step("remains of node "+name, func() error { return r.cleanUpNode(name) }); err != nil {
-			r.Printf("  warning: the next start tries again to clear node %s: %v", name, err)
+		err := r.Step("the cleanup of node "+name, name+" cleaned up", func() error { return r.cleanUpNode(name) })
+		if err != nil {
+			r.Printf("  warning: cleaning up node %s failed, and the next start tries again: %v", name, err)
 		}
 	}
 }

@@ -32,7 +32,7 @@ func (r *runner) lockOrTakeOverInstance(ctx context.Context) (unlock func(), rep
 		return nil, false, fmt.Errorf("%w; the running process continues", err)
 	}
 
-	err = r.Step("old process to stop", func() error {
+	err = r.Step("the old process to stop", "old process stopped", func() error {
 		sockets, err := handover.Inherit(ctx, r.inst.HandoverSocket())
 		if err == nil {
 			r.sockets = sockets

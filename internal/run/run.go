@@ -64,6 +64,8 @@ type Options struct {
 	OnReady  func() // optional: called just before the user learns that the instance is ready
 	// FixedAPIPort makes Up fail if the API port is in use. Otherwise Up picks the next free port.
 	FixedAPIPort bool
+	// NextSteps is printed once the instance is ready, unless it was already running in a process that Up has replaced.
+	NextSteps string
 }
 
 // RunningInstance is a handle to an instance that Up has started.
@@ -185,6 +187,9 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 		opt.OnReady()
 	}
 	r.Printf("ready in %s", r.Elapsed())
+	if opt.NextSteps != "" && !replaced {
+		r.Printf("%s", opt.NextSteps)
+	}
 
 	// Wait in the background until the instance stops or hands over to a new process.
 	running := &RunningInstance{done: make(chan struct{}), sockets: r.sockets}
@@ -210,7 +215,7 @@ func (r *runner) start() error {
 	if err := r.publishedPorts.Open(r.cfg); err != nil {
 		return err
 	}
-	if err := r.Step("network", r.startNetwork); err != nil {
+	if err := r.Step("the network", "network ready", r.startNetwork); err != nil {
 		return err
 	}
 
@@ -224,11 +229,11 @@ func (r *runner) start() error {
 	r.startupGate = publish.NewGate(r.Context(), lan)
 
 	results := make(chan error, 2)
-	go func() { results <- r.Step("containerd", r.startRuntime) }()
+	go func() { results <- r.Step("containerd", "containerd ready", r.startRuntime) }()
 	go func() {
 		results <- progress.RunWithTimeout("the search for used LAN addresses", startupTimeout, r.probeLANAddrs)
 	}()
-	err := r.Step("Kubernetes API", r.startAPI)
+	err := r.Step("the Kubernetes API", "Kubernetes API ready", r.startAPI)
 	if err := errors.Join(err, <-results, <-results); err != nil {
 		return err
 	}
@@ -251,7 +256,7 @@ func (r *runner) start() error {
 		return err
 	}
 
-	err = r.Step("nodes ready", func() error { return r.fleet.AwaitReady(r.Context(), r.Reporter) })
+	err = r.Step("the nodes", "nodes ready", func() error { return r.fleet.AwaitReady(r.Context(), r.Reporter) })
 	if errors.Is(err, fleet.ErrNotReady) {
 		return fmt.Errorf("%w; see %s and `minato doctor`", err, r.inst.LogFile())
 	}

@@ -146,7 +146,7 @@ func TestAClusterOutlivesItsContainers(t *testing.T) {
 
 	c.up(t)
 	whole(t, c)
-	c.run(t, "", "minato node add && minato node remove node3", "node3 is removed")
+	c.run(t, "", "minato node add && minato node remove node3", "removed node3")
 	t.Log("the container is killed, and starts again with the files of its last run")
 	c.kill(t)
 	c.up(t)

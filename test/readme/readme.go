@@ -42,9 +42,9 @@ var seeIt = map[string]string{
 	"bin/minato node start node2":                         `node2`,
 	`SUDO=$([ "$(id -u)" = 0 ] || echo sudo)`:             `^$`,
 	"$SUDO bin/minato doctor":                             `ok +kernel`,
-	"$SUDO bin/minato down":                               `(?m)^ +network `,
+	"$SUDO bin/minato down":                               `(?s)network removed.*start it again`,
 	"$SUDO bin/minato restore --force bin/cluster.backup": `restored from a backup`,
-	"$SUDO bin/minato up --detach":                        `ready in`,
+	"$SUDO bin/minato up --detach":                        `(?s)ready in.*current context.*next, try`,
 	"$SUDO bin/minato delete":                             `deleted`,
 	"$SUDO bin/minato up --detach --ip-family dual":       `ready in`,
 }

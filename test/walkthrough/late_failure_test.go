@@ -129,7 +129,7 @@ func TestAStartThatIsInterruptedLeavesNothingRunning(t *testing.T) {
 		t.Fatalf("%v\n%s", r.Err, r.Output())
 	}
 	minato := []string{w.Minato, "--name", w.Name, "--state-dir", w.StateDir, "up"}
-	for _, moment := range []string{"minato: instance", "  network  ", "  containerd  "} {
+	for _, moment := range []string{"minato: instance", "  network ready  ", "  containerd ready  "} {
 		for _, c := range []struct {
 			argv   []string
 			signal syscall.Signal
@@ -159,7 +159,7 @@ func TestAReplacementGoesBackAfterAFailureButNotAfterAnInterrupt(t *testing.T) {
 		t.Errorf("%v, want exit status 1 and %q in\n%s", r.Err, said, r.Output())
 	}
 	w.Kubectl(t, "get", "nodes")
-	if how := signalled(t, w, replace, "old process to stop  ", syscall.SIGINT); how != "exit status 130" {
+	if how := signalled(t, w, replace, "old process stopped  ", syscall.SIGINT); how != "exit status 130" {
 		t.Errorf("interrupted after the other process has ended: %s", how)
 	}
 	startsAgain(t, w)

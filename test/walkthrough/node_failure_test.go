@@ -75,7 +75,7 @@ func (f failing) verb(t *testing.T, args ...string) string {
 func (f failing) refusals(t *testing.T) {
 	for args, want := range map[string]string{
 		"kill nobody":     "there is no node nobody; the nodes are node1, node2, node3",
-		"start " + f.node: "node " + f.node + " is running",
+		"start " + f.node: "node " + f.node + " is already running",
 	} {
 		if r := f.w.Verb(append([]string{"node"}, strings.Fields(args)...)...); r.Code() != 1 ||
 			!strings.Contains(r.Stderr, want) {

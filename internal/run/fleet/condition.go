@@ -39,14 +39,15 @@ func (c condition) isLinkUp() bool { return c == conditionRunning || c == condit
 // IsLinkUp reports whether a node in the saved condition c, such as "stopped", has its network link up.
 func IsLinkUp(c string) bool { return condition(c).isLinkUp() }
 
-func (c condition) String() string {
+// describeChange tells the user that a node has entered condition c, and how to undo that.
+func describeChange(node string, c condition) string {
 	switch c {
 	case conditionRunning:
-		return "back"
+		return node + " is running again"
 	case conditionPaused:
-		return "paused: its agent applies nothing"
+		return fmt.Sprintf("paused the agent of %s; resume it with `minato node start %[1]s`", node)
 	}
-	return string(c)
+	return fmt.Sprintf("%s %s; bring it back with `minato node start %[2]s`", c, node)
 }
 
 // ChangeNode runs a `minato node` command and returns a message for the user. grace is how long open connections may
@@ -69,15 +70,13 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 	from := n.currentCondition()
 	switch {
 	case from == to && to == conditionRunning:
-		return "", fmt.Errorf("node %s is running", name)
+		return "", fmt.Errorf("node %s is already running", name)
 	case from != conditionRunning && to != conditionRunning:
-		return "", fmt.Errorf("node %s is already %s; bring it back first with `minato node start %s`", name, string(from),
-			name)
+		return "", fmt.Errorf("node %s is already %s; bring it back first with `minato node start %s`", name, from, name)
 	case !f.cfg.HostHeartbeatAddr.IsValid() && !to.isLinkUp(): // with --host, the node's link cannot be taken down
 		return "", fmt.Errorf("node %s is this machine itself; stop the cluster with `minato down` instead", name)
 	}
 
-	start := time.Now()
 	ctx, cancel := busy.WithTimeout(ctx, nodeChangeTimeout+grace, os.Getpid())
 	defer cancel()
 
@@ -92,7 +91,7 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 	if err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("node %s is %s, after %s\n", name, to, time.Since(start).Round(time.Millisecond)), nil
+	return describeChange(name, to) + "\n", nil
 }
 
 // SaveConditions saves the conditions of the current nodes, dropping the entries of removed nodes.

@@ -32,3 +32,16 @@ func TestANodeIsTurnedAwayFromWhenNobodyIsSentThere(t *testing.T) {
 		})
 	}
 }
+
+func TestANodeCommandSaysWhatItDidAndHowToUndoIt(t *testing.T) {
+	for command, want := range map[string]string{
+		"kill":        "killed node2; bring it back with `minato node start node2`",
+		"stop":        "stopped node2; bring it back with `minato node start node2`",
+		"pause-agent": "paused the agent of node2; resume it with `minato node start node2`",
+		"start":       "node2 is running again",
+	} {
+		if got := describeChange("node2", conditionsByCommand[command]); got != want {
+			t.Errorf("%s: got %q, want %q", command, got, want)
+		}
+	}
+}

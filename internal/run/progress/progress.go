@@ -42,22 +42,22 @@ func (p *Reporter) Printf(format string, a ...any) {
 	fmt.Fprintf(p.w, format+"\n", a...) // ignore write errors, so that a closed terminal does not stop the command
 }
 
-// Step runs f and prints its duration. If f is slow, Step first prints that it is waiting. If f hangs, Step returns an
-// error and leaves f running, so the caller must exit.
-func (p *Reporter) Step(name string, f func() error) error {
+// Step runs f, and prints result with the duration. If f is slow, Step first prints "waiting for" and waitingFor. If f
+// hangs, Step returns an error and leaves f running, so the caller must exit.
+func (p *Reporter) Step(waitingFor, result string, f func() error) error {
 	start := time.Now()
-	slow := time.AfterFunc(slowStepDelay, func() { p.Printf("  waiting for %s ...", name) })
-	err := RunWithTimeout(name, p.stepTimeout, f)
+	slow := time.AfterFunc(slowStepDelay, func() { p.Printf("  waiting for %s ...", waitingFor) })
+	err := RunWithTimeout(waitingFor, p.stepTimeout, f)
 	slow.Stop()
 	if err == nil {
-		p.ReportDuration(name, start)
+		p.ReportDuration(result, start)
 	}
 	return err
 }
 
-// ReportDuration prints the name of a step and the time since start.
-func (p *Reporter) ReportDuration(name string, start time.Time) {
-	p.Printf("  %-28s %s", name, time.Since(start).Round(time.Millisecond))
+// ReportDuration prints the result of a step and the time since start.
+func (p *Reporter) ReportDuration(result string, start time.Time) {
+	p.Printf("  %-28s %s", result, time.Since(start).Round(time.Millisecond))
 }
 
 // RunWithTimeout runs f without printing anything. If f hangs, it returns an error and leaves f running, so the caller

@@ -105,7 +105,7 @@ func stopWithProgress(ctx context.Context, pods []kubelet.RunningPod, p *progres
 	}
 
 	if ctx.Err() == nil {
-		p.ReportDuration("pods", start)
+		p.ReportDuration("pods stopped", start)
 	}
 }
 

@@ -108,7 +108,7 @@ func Delete(ctx context.Context, inst instance.Instance, keepImages bool, out io
 		return err
 	}
 
-	return p.Step("state", func() error {
+	return p.Step("the state to be deleted", "state deleted", func() error {
 		if cfg.Kubeconfig != "" {
 			if err := kubeconfig.Remove(cfg.Kubeconfig, inst.KubeContext()); err != nil {
 				return err
@@ -187,7 +187,7 @@ func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Report
 		return nil, pidErr
 	}
 
-	err = p.Step(fmt.Sprintf("process %d to end", pid), func() error {
+	err = p.Step(fmt.Sprintf("process %d to exit", pid), fmt.Sprintf("process %d stopped", pid), func() error {
 		if err := terminateProcess(ctx, pid, p); err != nil && !errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("stop process %d: %w", pid, err)
 		}
@@ -256,8 +256,10 @@ func RemoveRuntimeState(ctx context.Context, inst instance.Instance, p *progress
 
 	log := slog.New(slog.DiscardHandler)
 	return errors.Join(
-		p.Step("containers", func() error { return containerd.Stop(ctx, containerdConfig(inst)) }),
-		p.Step("network", func() error {
+		p.Step("the containers to stop", "containers stopped", func() error {
+			return containerd.Stop(ctx, containerdConfig(inst))
+		}),
+		p.Step("the network to be removed", "network removed", func() error {
 			notices, err := nodes.Delete(ctx, nodes.Config{Name: inst.Name, StateDir: inst.StateDir, Log: log})
 			for _, n := range notices {
 				if n.Command == "" {
@@ -268,5 +270,7 @@ func RemoveRuntimeState(ctx context.Context, inst instance.Instance, p *progress
 			}
 			return err
 		}),
-		p.Step("volumes", func() error { return mounts.UnmountBelow(inst.StateDir) }))
+		p.Step("the volumes to be unmounted", "volumes unmounted", func() error {
+			return mounts.UnmountBelow(inst.StateDir)
+		}))
 }
