@@ -32,7 +32,7 @@ func TestProtectionCoversItsHostsAndPathsOnly(t *testing.T) {
 		t.Errorf("the owner of the other one is told %q", got)
 	}
 	e := p.Explain("x.example.com", "/admin", false)
-	if !strings.HasPrefix(e.Outcome, "error 503") || len(e.Advice) != 1 ||
+	if !strings.HasPrefix(e.Outcome, "answers with error 503") || len(e.Advice) != 1 ||
 		!strings.Contains(e.Advice[0], "ask for: auth") {
 		t.Errorf("explained as %s", e)
 	}

@@ -8,6 +8,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/route/ingress"
 	"minato/internal/route/table"
+	"minato/internal/text/redact"
 )
 
 // Explanation describes where Ingresses route a request, and why other rules do not apply.
@@ -22,7 +23,7 @@ type Explanation struct {
 	AmbiguousPath     bool            // the path is rejected with a 400
 	NotFound          bool            // the host has rules, but none for the path
 	Location          string          // the target of a redirect, if it depends only on the URL; may be relative
-	Outcome           string          // a one-sentence summary
+	Outcome           string          // what the proxy does, as a sentence without its subject: "forwards to ..."
 	OtherRules        []string
 	Advice            []string
 	UnservedIngresses model.Findings // Ingresses that name the host but are not served; also listed in Advice
@@ -41,13 +42,13 @@ func (p *Plan) Explain(host, path string, https bool) Explanation {
 	// The proxy rejects an ambiguous path first. It cannot see the path of a TLS passthrough connection.
 	if !passthrough && (err != nil || port.Lookup(lookup, req.lookupVariable).Rule.HasAmbiguousPath()) {
 		e.AmbiguousPath = true
-		e.Outcome = fmt.Sprintf("error 400: proxy and backend could read path %s differently", path)
+		e.Outcome = fmt.Sprintf("answers with error 400: proxy and backend could read path %s differently", path)
 		return e
 	}
 
 	if port.HealthRule != nil && port.Lookup(lookup, table.DefaultVariables).Rule == port.HealthRule {
 		e.DirectResponse = true
-		e.Outcome = "answered by the proxy with status 200, as ingress-nginx answers the probes of load balancers"
+		e.Outcome = "answers with status 200, as ingress-nginx answers the probes of load balancers"
 		return e
 	}
 
@@ -63,10 +64,10 @@ func (p *Plan) Explain(host, path string, https bool) Explanation {
 	// For TLS passthrough, the host's passthrough rule applies. Otherwise look up the path. failure is what the client
 	// sees if no backend is usable.
 	result := table.Result{Rule: matchedHost.Passthrough}
-	failure := "connection closed"
+	failure := "closes the connection"
 	if !passthrough {
 		result = p.table.Lookup(lookup, req.lookupVariable)
-		failure = "error 503"
+		failure = "answers with error 503"
 	}
 
 	e.Rule = result.Rule
@@ -83,9 +84,9 @@ func (p *Plan) Explain(host, path string, https bool) Explanation {
 }
 
 func (p *Plan) explainUnknownHost(e *Explanation, req *exampleRequest, port *table.Port, path table.Path) {
-	e.Outcome = fmt.Sprintf("error 404: no Ingress has a rule for host %s", req.host)
+	e.Outcome = fmt.Sprintf("answers with error 404: no Ingress has a rule for host %s", req.host)
 	if port.Fallback != nil {
-		e.Outcome = fmt.Sprintf("answered by the default backend %s: no Ingress has a rule for host %s",
+		e.Outcome = fmt.Sprintf("forwards to the default backend %s: no Ingress has a rule for host %s",
 			port.Fallback.FirstPool(), req.host)
 		if outcome, answered := explainClassSnippets(req, port, path); answered {
 			e.Outcome = outcome
@@ -103,7 +104,8 @@ func (p *Plan) explainResult(
 ) {
 	if result.TLSSettings.RefusesAllRequests(req.https) {
 		e.Rule = nil
-		e.Outcome = fmt.Sprintf("error 403: host %s needs a client certificate, and none is asked for", req.host)
+		e.Outcome = fmt.Sprintf("answers with error 403: host %s needs a client certificate, but the proxy asks for none",
+			req.host)
 		e.Advice = []string{"auth-tls-match-cn needs HTTPS, and another auth-tls-verify-client than off"}
 		return
 	}
@@ -111,7 +113,7 @@ func (p *Plan) explainResult(
 	redirectsToHTTPS := !req.https && result.RedirectsToHTTPS()
 	if e.Rule == nil {
 		e.NotFound = true
-		e.Outcome = fmt.Sprintf("error 404: host %s has no rule for path %s, and no default backend",
+		e.Outcome = fmt.Sprintf("answers with error 404: host %s has no rule for path %s, and no default backend",
 			cmp.Or(e.Host, "(any)"), path.Normalized)
 		if redirectsToHTTPS {
 			e.Outcome += "; the client is first redirected to HTTPS"
@@ -121,7 +123,7 @@ func (p *Plan) explainResult(
 
 	e.EffectiveRule = p.EffectiveRule(e.Rule)
 	if e.Rule.FailsClosed() {
-		e.Outcome = fmt.Sprintf("%s by %s", failure, e.Rule)
+		e.Outcome = fmt.Sprintf("%s, because the rule fails closed (%s)", failure, e.Rule.Origin())
 		e.Advice = []string{e.Rule.FailClosedReason}
 		return
 	}
@@ -130,24 +132,35 @@ func (p *Plan) explainResult(
 	switch {
 	case policy.AppRoot != "" && path.Normalized == "/":
 		e.DirectResponse = true
-		e.Outcome = fmt.Sprintf("redirected (302) to %s by %s", policy.AppRoot, e.Rule)
+		e.Outcome = fmt.Sprintf("redirects to %s with status 302 (%s)", policy.AppRoot, e.Rule.Origin())
 		e.Location = policy.AppRoot
 	case policy.StaticResponse != nil:
 		e.DirectResponse = true
-		e.Outcome = fmt.Sprintf("answered by the proxy itself: %s", e.Rule)
+		e.Outcome = describeStaticResponse(e.Rule)
 		e.Location = req.redirectLocation(policy.StaticResponse)
 	case redirectsToHTTPS:
 		e.Pool = p.servingPool(e.EffectiveRule)
 		e.RedirectsToHTTPS = true
 		e.Location = "https://" + req.host + policy.ProxyOptions.URIAfterRedirect(req.path)
-		e.Outcome = fmt.Sprintf("redirected (%d) to %s, there by %s",
-			e.Rule.ProxyConfig.RedirectCode(), e.Location, e.EffectiveRule)
+		e.Outcome = fmt.Sprintf("redirects to %s with status %d (%s)",
+			e.Location, e.Rule.ProxyConfig.RedirectCode(), e.EffectiveRule.Origin())
 	default:
 		e.Pool = p.servingPool(e.EffectiveRule)
 		e.explainForwarding(failure)
 		e.addForwardingDetails(path)
 	}
 	e.Outcome += result.TLSSettings.ClientRequirement(req.https || e.RedirectsToHTTPS)
+}
+
+// describeStaticResponse returns the outcome of a rule that the proxy answers itself, without a backend.
+func describeStaticResponse(rule *table.Rule) string {
+	response := rule.Policy.StaticResponse
+	if len(response.Location) == 0 {
+		return fmt.Sprintf("answers with status %d (%s)", response.Status, rule.Origin())
+	}
+
+	location := redact.URL(response.Location.String())
+	return fmt.Sprintf("redirects to %s with status %d (%s)", location, response.Status, rule.Origin())
 }
 
 // servingPool returns the pool of a rule's main backend. If that pool is not ready, it returns the pool of the
@@ -165,28 +178,30 @@ func (p *Plan) servingPool(rule *table.Rule) *Pool {
 }
 
 func (e *Explanation) explainForwarding(failure string) {
+	backend := e.EffectiveRule.MainBackend()
 	switch {
 	case e.Pool.Problem != nil:
-		e.Outcome = fmt.Sprintf("%s by %s", failure, e.EffectiveRule)
+		e.Outcome = fmt.Sprintf("%s, because it cannot use the backend %s", failure, backend)
 		e.Advice = []string{e.Pool.Problem.Text}
 	case e.Pool.External != ExternalAddr{}:
-		e.Outcome = fmt.Sprintf("forwarded by %s, to %s", e.EffectiveRule, e.Pool.External)
+		e.Outcome = fmt.Sprintf("forwards to %s", e.Pool.External)
 	case len(e.Pool.Backends) == 0:
-		e.Outcome = fmt.Sprintf("%s by %s: no backend is ready", failure, e.EffectiveRule)
+		e.Outcome = fmt.Sprintf("%s, because %s has no ready backend", failure, backend)
 	case len(e.Pool.Backends) == 1:
-		e.Outcome = fmt.Sprintf("forwarded by %s, to %s", e.EffectiveRule, e.Pool.Backends[0].Addr)
+		e.Outcome = fmt.Sprintf("forwards to %s", e.Pool.Backends[0].Addr)
 	default:
-		e.Outcome = fmt.Sprintf("forwarded by %s, to one of %d backends", e.EffectiveRule, len(e.Pool.Backends))
+		e.Outcome = fmt.Sprintf("forwards to one of %d backends", len(e.Pool.Backends))
 	}
+	e.Outcome += " (" + e.EffectiveRule.Origin() + ")"
 }
 
 // addForwardingDetails appends the rewritten path, canary shares, custom error handling and mirrors to the outcome.
 func (e *Explanation) addForwardingDetails(path table.Path) {
 	rewritten, err := e.Rule.RewritePath(path)
 	if err != nil {
-		e.Outcome = "error 400: the rewritten path is ambiguous"
+		e.Outcome = "answers with error 400: the rewritten path is ambiguous"
 	} else if rewritten.Escaped != path.Escaped {
-		e.Outcome += ", as " + rewritten.Escaped
+		e.Outcome += ", with the path " + rewritten.Escaped
 	}
 
 	for _, backend := range secondaryBackends(e.EffectiveRule) {
@@ -251,27 +266,27 @@ func explainUnusedRule(rule, used *table.Rule, path string) string {
 	matches := rule.MatchesPath(path)
 	switch {
 	case used != nil && used.Passthrough:
-		return "the backend ends TLS, so the proxy cannot read the path"
+		return "the backend terminates TLS, so the proxy cannot read the path"
 	case rule.Passthrough:
 		return "only for HTTPS"
 	// A snippet has answered or rewritten the request. That is also the only way that a matching rule can leave used nil.
 	case (used == nil && matches) || isDivertedBySnippet(used):
 		return "a snippet decides about this request"
 	case rule.IsDefault:
-		return "a path matches"
+		return "another rule matches the path"
 	// The path matches, but a header or cookie condition does not.
 	case matches && !rule.Matches(path, table.DefaultVariables):
 		return "only for requests with this value"
 	case rule.Type == model.PathExact:
-		return "not the whole path"
+		return "the path does not match exactly"
 	case matches && used.Type == model.PathExact:
 		return "an exact path comes first"
 	case matches:
 		return "a longer path matches"
 	case rule.Type == model.PathPrefix:
-		return "the path does not begin with these elements"
+		return "the path does not have this prefix"
 	}
-	return "the path does not begin so"
+	return "the path does not start with this text"
 }
 
 // String formats the explanation with one fact per line.

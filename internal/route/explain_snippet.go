@@ -83,7 +83,7 @@ func (e *Explanation) addSnippetDetails(req *exampleRequest) {
 	}
 
 	if len(req.assumedVariables) > 0 {
-		e.Outcome += fmt.Sprintf("; the result depends on %s, and is that for a GET request without headers, from an "+
+		e.Outcome += fmt.Sprintf("; the result depends on %s, and assumes a GET request without headers, from an "+
 			"unknown address", strings.Join(req.assumedVariables, ", "))
 	}
 }
@@ -95,7 +95,7 @@ func explainClassSnippets(req *exampleRequest, port *table.Port, path table.Path
 	if rule == nil || rule.SnippetResult == nil || rule.Policy.StaticResponse == nil {
 		return "", false
 	}
-	return fmt.Sprintf("status %d by %s in the ConfigMap of the class: no Ingress has a rule for host %s",
+	return fmt.Sprintf("answers with status %d (%s in the ConfigMap of the class): no Ingress has a rule for host %s",
 		rule.Policy.StaticResponse.Status, rule.SnippetResult.AnsweredBy, req.host), true
 }
 

@@ -191,11 +191,11 @@ func explainUnusedRoute(rule GatewayRule, used *GatewayRule, path string, vars t
 	if !rule.MatchesPath(path) {
 		switch rule.Type {
 		case model.PathExact:
-			return "not the whole path"
+			return "the path does not match exactly"
 		case model.PathRegex:
 			return "the expression does not match the path"
 		}
-		return "the path does not begin with these elements"
+		return "the path does not have this prefix"
 	}
 
 	// The path matches. So either a condition fails, or another rule has higher precedence.

@@ -82,8 +82,9 @@ func TestProxyPassIsExplainedAndShown(t *testing.T) {
 		}
 		text.WriteString(p.Explain("x", "/a/1", false).String() + p.Explain("x", "/c", false).String())
 		for _, want := range []string{"location /a {proxy_pass https://a.test/b}", "backend a.test:443 (proxy_pass)",
-			"problem default/a: there is no Service default/gone", "forwarded by location /a -> a.test:443", "as /b/1",
-			"error 503 by location /c -> default/gone:80"} {
+			"problem default/a: there is no Service default/gone", "forwards to a.test:443 (Ingress default/a, location /a)",
+			"with the path /b/1",
+			"error 503, because it cannot use the backend default/gone:80 (Ingress default/a, location /c)"} {
 			if !strings.Contains(text.String(), want) {
 				t.Errorf("no %q in\n%s", want, &text)
 			}

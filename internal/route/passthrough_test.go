@@ -106,9 +106,9 @@ func TestPassthroughIsExplained(t *testing.T) {
 	if got := text(p); !strings.HasPrefix(got, want) || strings.Contains(got, "problem") {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
-	want = `forwarded by passthrough -> default/web:80 (Ingress default/a), to 10.244.1.5:8080
-  not prefix /api -> default/api:80 (Ingress default/a): the backend ends TLS, so the proxy cannot read the path
-  not prefix / -> default/web:80 (Ingress default/a): the backend ends TLS, so the proxy cannot read the path
+	want = `forwards to 10.244.1.5:8080 (Ingress default/a, passthrough)
+  not prefix /api -> default/api:80 (Ingress default/a): the backend terminates TLS, so the proxy cannot read the path
+  not prefix / -> default/web:80 (Ingress default/a): the backend terminates TLS, so the proxy cannot read the path
 pool default/web:80 forward
   backend 10.244.1.5:8080 on node1
 `

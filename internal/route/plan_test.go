@@ -363,13 +363,13 @@ func TestExplainSaysWhyNotTheOthers(t *testing.T) {
 		"www.foo.com Prefix /z z", "*.foo.com Prefix / wild", "default rest")
 	p := New(snapshot(i, newIngress(t, "b", "(any) Prefix / any")))
 	got := p.Explain("www.foo.com", "/a/b/c/d", false).String()
-	want := `forwarded by prefix /a/b -> default/deep:80 (Ingress default/a), to 10.244.1.5:8080
+	want := `forwards to 10.244.1.5:8080 (Ingress default/a, prefix /a/b)
   not host *.foo.com: the name itself comes before a wildcard
   not rules without a host: host www.foo.com has rules of its own
-  not exact /a/b/c -> default/exact:80 (Ingress default/a): not the whole path
+  not exact /a/b/c -> default/exact:80 (Ingress default/a): the path does not match exactly
   not prefix /a -> default/a:80 (Ingress default/a): a longer path matches
-  not prefix /z -> default/z:80 (Ingress default/a): the path does not begin with these elements
-  not default -> default/rest:80 (Ingress default/a): a path matches
+  not prefix /z -> default/z:80 (Ingress default/a): the path does not have this prefix
+  not default -> default/rest:80 (Ingress default/a): another rule matches the path
 pool default/deep:80 forward
   backend 10.244.1.5:8080 on node1
 `
@@ -377,8 +377,8 @@ pool default/deep:80 forward
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 	for _, c := range []struct{ host, path, want string }{
-		{"www.foo.com", "/a%5cb", "error 400"},
-		{"a.b.foo.org", "/", "forwarded by prefix / -> default/any:80"},
+		{"www.foo.com", "/a%5cb", "answers with error 400"},
+		{"a.b.foo.org", "/", "forwards to 10.244.1.5:8080 (Ingress default/b, prefix /)"},
 	} {
 		if got := p.Explain(c.host, c.path, false).Outcome; !strings.HasPrefix(got, c.want) {
 			t.Errorf("%s%s: %s", c.host, c.path, got)

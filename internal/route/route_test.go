@@ -245,8 +245,10 @@ func TestExplainTellsOfDefaultBackendsAndMirrors(t *testing.T) {
 		web  []string // ready endpoints
 		want string
 	}{
-		{[]string{"10.244.1.5"}, "to 10.244.1.5:8080; errors 404,503 are answered by default/errors; a copy goes to http://test"},
-		{nil, "to 10.244.1.9:8080; that is the default backend default/errors, because no other one is ready"},
+		{[]string{"10.244.1.5"}, "to 10.244.1.5:8080 (Ingress default/a, prefix /); " +
+			"errors 404,503 are answered by default/errors; a copy goes to http://test"},
+		{nil, "to 10.244.1.9:8080 (Ingress default/a, prefix /); " +
+			"that is the default backend default/errors, because no other one is ready"},
 	} {
 		p = p.Next(s.Edit(func(e *model.Editor) {
 			e.SetService(newService("errors", "10.244.1.9"))

@@ -98,9 +98,9 @@ func TestAppRootCountsForTheWholeHost(t *testing.T) {
 	app.EditPolicy().AppRoot, deep.EditPolicy().AppRoot = "/app", "/longer"
 	web := withAlias(newIngress(t, "a", "x Prefix / web"), "y")
 	for want, all := range map[string][]*model.Ingress{
-		"redirected (302) to /app ":    {web, app},
-		"redirected (302) to /longer ": {web, app, deep},
-		"${http_host}/app ":            {withAlias(newIngress(t, "a", "x Prefix /web web"), "y"), app},
+		"redirects to /app with status 302":    {web, app},
+		"redirects to /longer with status 302": {web, app, deep},
+		"${http_host}/app ":                    {withAlias(newIngress(t, "a", "x Prefix /web web"), "y"), app},
 	} {
 		for _, host := range []string{"x", "y"} {
 			if got := New(snapshot(all...)).Explain(host, "/", false).Outcome; !strings.Contains(got, want) {

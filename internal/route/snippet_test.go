@@ -185,8 +185,8 @@ func TestExplainAndTheTextFollowSnippets(t *testing.T) {
 		"server-snippet", "location = /dav { return 301 $scheme://$host/remote; } rewrite ^/old /new?a=b;",
 		"configuration-snippet", "if ($http_user_agent ~ bot) { return 403; }")))
 	for path, parts := range map[string][]string{
-		"/dav": {"location = /dav -> answer 301 to http://x/remote (Ingress default/a)", "a snippet decides"},
-		"/old": {"as /new", "the query is ?a=b", "depends on $http_user_agent, and"},
+		"/dav": {"redirects to http://x/remote with status 301 (Ingress default/a, location = /dav)", "a snippet decides"},
+		"/old": {"with the path /new", "the query is ?a=b", "depends on $http_user_agent, and"},
 	} {
 		for _, want := range parts {
 			if got := p.Explain("x", path, false).String(); !strings.Contains(got, want) {

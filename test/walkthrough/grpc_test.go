@@ -49,7 +49,7 @@ func TestAnInternalGatewayBalancesGRPCCalls(t *testing.T) {
 		explain := func(args ...string) string {
 			return w.OnLAN(append(append([]string{w.Minato, "explain"}, source...), args...)...).Output()
 		}
-		wantText(t, explain("-n", "frontend", url), "delivered: the Gateway forwards it by GRPCRoute shop/orders")
+		wantText(t, explain("-n", "frontend", url), "delivered: the Gateway forwards to ", "(GRPCRoute shop/orders")
 		wantText(t, explain("grpcroute/shop/orders", "--from", "lan"), "is a ClusterIP", "block-external-access")
 		wantText(t, explain("--all", "-n", "shop"), "0 broken, 0 doubtful")
 	}

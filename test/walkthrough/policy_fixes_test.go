@@ -114,7 +114,7 @@ func TestExplainFindsOutagesOfPoliciesAndItsFixesAreNarrow(t *testing.T) {
 		s.Kubectl(t, "annotate", "ingress/web", "nginx.ingress.kubernetes.io/whitelist-source-range=192.0.2.0/24")
 		s.reaches(t, front, false)
 		for _, from := range []string{"", " --from pod/client"} {
-			s.awaitAnswer(t, front+from, "refused: the Ingress proxy answers: error 403", "admits only 192.0.2.0/24")
+			s.awaitAnswer(t, front+from, "refused: the Ingress proxy answers with error 403", "admits only 192.0.2.0/24")
 		}
 		wantText(t, s.Verb("explain", front, "--from", "lan", "--probe").Output(), "refused: ", "do not let")
 	})

@@ -394,7 +394,7 @@ func TestHiddenValuesStillDecideTheRoute(t *testing.T) {
 		}
 	}
 
-	if page := browse(t, plannedCluster(t)); !strings.Contains(page, "the Gateway forwards it") {
+	if page := browse(t, plannedCluster(t)); !strings.Contains(page, "the Gateway forwards to") {
 		t.Errorf("a click on the rule does not reach its backends:\n%s", page)
 	}
 }

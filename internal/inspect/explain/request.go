@@ -104,11 +104,11 @@ func (h Hop) ProtocolAdvice(want AppProtocol) string {
 	case want == TLS && h.TLSAdvice != "":
 		return h.TLSAdvice
 	case h.Sender == SenderClient && want == TLS:
-		return "ask with https://, or use a port for plain HTTP"
+		return "use https://, or a port for plain HTTP"
 	case h.Sender == SenderClient && want == H2C:
 		return "use a client for gRPC or HTTP/2"
 	case h.Sender == SenderClient:
-		return "ask with http://, or use a port at which the program has TLS"
+		return "use http://, or a port that serves TLS"
 	case h.Sender == SenderPassthrough:
 		return "let the proxy terminate TLS instead of passing it through for " + h.Object + ", or give the backend TLS"
 	case h.Sender == SenderIngress && want == TLS:
@@ -133,7 +133,7 @@ func ProtocolReason(d model.Finding) string { return "the protocols differ: " + 
 
 // ForbiddenReason returns the Result.Reason for a request that source ranges block.
 func ForbiddenReason(d model.Finding) string {
-	return "the Ingress proxy answers: error 403: " + d.Text
+	return "the Ingress proxy answers with error 403: " + d.Text
 }
 
 // CertificateReason returns the Result.Reason for a FaultCertificate.

@@ -104,7 +104,7 @@ func (e *evaluator) diagnoseProtocolMismatch() (f finding) {
 		expects == explain.PlainHTTP
 	if b := e.backends; httpsToPlainService && len(b) > 0 && b[0].Addr.Port() != 443 {
 		diagnosis.Text += fmt.Sprintf(", because Service %s leads it to targetPort %d", e.result.Service, b[0].Addr.Port())
-		diagnosis.Fix = "set that targetPort to a port at which the program has TLS, or ask with http://"
+		diagnosis.Fix = "set that targetPort to a port that serves TLS, or use http://"
 	}
 
 	return finding{

@@ -22,10 +22,10 @@ func TestManifestsUseTheirOwnPools(t *testing.T) {
 		"BGP": {web("") + pool + metalLB("BGPAdvertisement", "") +
 			metalLB("BGPPeer", "myASN: 1, peerASN: 2, peerAddress: 192.0.2.254"), "whether the BGP sessions are up"},
 		"nodes with labels": {web("") + pool + metalLB("L2Advertisement", "nodeSelectors: [{matchLabels: {a: b}}]"),
-			"which node gets packets for 203.0.113.8 is not known"},
-		"both, without a peer": {web("") + pool + layer2 + metalLB("BGPAdvertisement", ""), "203.0.113.8 is not known"},
+			"the node that receives packets for 203.0.113.8 is unknown"},
+		"both, without a peer": {web("") + pool + layer2 + metalLB("BGPAdvertisement", ""), "203.0.113.8 is unknown"},
 		"the address of another class": {web("") + pool + layer2 + strings.ReplaceAll(
-			web("loadBalancerIP: 203.0.113.8, loadBalancerClass: a.test/b"), "web", "old"), "is not known"},
+			web("loadBalancerIP: 203.0.113.8, loadBalancerClass: a.test/b"), "web", "old"), "is unknown"},
 		"no advertisement": {web("") + pool, ":5: IPAddressPool lb/lan: "},
 		"an address of no pool": {web("loadBalancerIP: 198.51.100.1") + pool + layer2,
 			`:3: Service default/web: with only the pools in the files: "198.51.100.1" is not allowed`},

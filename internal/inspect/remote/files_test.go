@@ -78,7 +78,7 @@ func TestAnswersForManifests(t *testing.T) {
 		{"a pool of BGP, whose nodes are not in the files", pod + web("type: LoadBalancer, ports: [{port: 81}]") +
 			document("metallb.io/v1beta1", "IPAddressPool", "p", "addresses: [0.0.0.0/0]") +
 			document("metallb.io/v1beta1", "BGPAdvertisement", "a", ""),
-			explain.Query{To: "svc/web", From: "lan"}, "which node gets packets", "dropped"},
+			explain.Query{To: "svc/web", From: "lan"}, "the node that receives packets", "dropped"},
 		{"another protocol at one of several ports", pod + web("ports: [{port: 81, protocol: UDP}]"), explain.Query{},
 			"use the same protocol", "set targetPort"},
 		{"a wrong port of a headless Service", pod + web("clusterIP: None, ports: [{port: 80}]"), explain.Query{},

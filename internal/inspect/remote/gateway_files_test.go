@@ -52,7 +52,8 @@ func TestGatewaysInManifests(t *testing.T) {
 		want            []string
 	}{
 		{"a class that is not in the files", edge + shop, http,
-			[]string{"delivered: the Gateway forwards it by HTTPRoute default/shop", "HTTPRoute default/shop is at"}},
+			[]string{"delivered: the Gateway forwards to 10.244.0.2:80 (HTTPRoute default/shop",
+				"HTTPRoute default/shop is at"}},
 		{"the same for --all", edge + shop, all, []string{"1 Gateway and 1 route: 0 broken, 0 doubtful"}},
 		{"a misspelled class", edge + shop + document(gatewayV1, "GatewayClass", "vendors", "controllerName: a.example/b"),
 			http, []string{`refused: there is no GatewayClass "vendor"`, "gatewayClassName to vendors"}},
@@ -60,12 +61,12 @@ func TestGatewaysInManifests(t *testing.T) {
 			[]string{"delivered: ", "Gateway default/edge: it is not in the files"}},
 		{"the same for --all", shop, all, []string{"0 Gateways and 1 route: 0 broken", "it is not in the files"}},
 		{"its listeners by their names", web + redirect + route("shop", "name: edge, sectionName: https", toWeb), https,
-			[]string{"forwards it by HTTPRoute default/shop"}},
+			[]string{"forwards to 10.244.0.2:80 (HTTPRoute default/shop"}},
 		{"the redirect there", web + redirect + route("shop", "name: edge, sectionName: https", toWeb), http,
-			[]string{"redirected (302) to https://a.example/"}},
+			[]string{"redirects to https://a.example/ with status 302"}},
 		{"its listener for TLS", web + document(gatewayV1+"alpha2", "TLSRoute", "t",
 			"parentRefs: [{name: edge}], hostnames: [a.example], rules: [{"+toWeb+"}]"), https,
-			[]string{"delivered: the Gateway forwards it by TLSRoute default/t", "terminates TLS itself"}},
+			[]string{"delivered: the Gateway forwards to 10.244.0.2:80 (TLSRoute default/t", "terminates TLS itself"}},
 		{"a Gateway in another namespace", gateway("edge, namespace: infra", "vendor", plain) + shop, all,
 			[]string{"1 broken", "there is no Gateway default/edge", "add `namespace: infra`"}},
 		{"a Namespace that is not in the files", selecting + shop, all, []string{"0 broken", "has the label open"}},
@@ -123,13 +124,13 @@ func TestGatewaysInManifests(t *testing.T) {
 			document("networking.k8s.io/v1", "Ingress", "shop", "ingressClassName: minato, rules: [{host: a.example, http: "+
 				"{paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]"), http,
 			[]string{"503", "correct the ConfigMap with the parameters"}},
-		{"an internal Gateway by its alias", internal + alias, api, []string{"delivered: the Gateway forwards it"}},
+		{"an internal Gateway by its alias", internal + alias, api, []string{"delivered: the Gateway forwards to"}},
 		{"the same for --all", internal + alias + caller, all, []string{"2 Services", "0 broken, 0 doubtful"}},
 		{"without the alias", internal, api, []string{"create an ExternalName Service for gateway-edge-7506d366."}},
 		{"with a wrong alias", internal + strings.Replace(alias, "366", "367", 1), api, []string{"no such name"}},
 		{"from the LAN", internal, fromLAN, []string{"is a ClusterIP", "block-external-access makes the Gateway"}},
 		{"beside a public Gateway", internal + gateway("public", "minato", plain) + route("www", "name: public", toWeb),
-			fromLAN, []string{"forwards it by HTTPRoute default/www"}},
+			fromLAN, []string{"forwards to 10.244.0.2:80 (HTTPRoute default/www"}},
 		{"an IngressClass cannot be internal", web + blocking + document("networking.k8s.io/v1", "IngressClass",
 			"minato", "controller: minato.io/ingress, "+
 				"parameters: {kind: ConfigMap, scope: Namespace, namespace: default, name: tuning}") +

@@ -60,6 +60,28 @@ type Rank [5]uint16
 
 // String describes what the rule matches and where it sends requests.
 func (r *Rule) String() string {
+	main := r.MainBackend()
+	target := main.String()
+	if response := r.Policy.StaticResponse; response != nil {
+		target = fmt.Sprintf("answer %d", response.Status)
+		if len(response.Location) > 0 {
+			target += " to " + redact.URL(response.Location.String())
+		}
+	}
+	return fmt.Sprintf("%s -> %s (%s)", r.describeMatch(), target, main.Source)
+}
+
+// Origin says where the user finds the rule, such as "Ingress default/shop, prefix /cart".
+func (r *Rule) Origin() string {
+	match := r.describeMatch()
+	if r.IsDefault && r.SnippetResult == nil {
+		match = "default backend" // "default" alone would read like a namespace
+	}
+	return fmt.Sprintf("%s, %s", r.MainBackend().Source, match)
+}
+
+// describeMatch says which requests the rule matches, such as "prefix /cart".
+func (r *Rule) describeMatch() string {
 	match := r.Type.String() + " " + cmp.Or(r.Path, "/")
 	switch {
 	case r.SnippetResult != nil && r.SnippetResult.BaseRule == nil:
@@ -72,16 +94,7 @@ func (r *Rule) String() string {
 	for _, c := range r.Conditions {
 		match += " with " + c.Redacted()
 	}
-
-	main := r.MainBackend()
-	target := main.String()
-	if response := r.Policy.StaticResponse; response != nil {
-		target = fmt.Sprintf("answer %d", response.Status)
-		if len(response.Location) > 0 {
-			target += " to " + redact.URL(response.Location.String())
-		}
-	}
-	return fmt.Sprintf("%s -> %s (%s)", match, target, main.Source)
+	return match
 }
 
 // Variable returns the value of an nginx variable that depends on the rule, such as $namespace or $service_name. If r

@@ -169,9 +169,9 @@ func passthroughFix(i *model.Ingress) string {
 	case i == nil || !HasPassthroughAnnotation(i):
 		return ""
 	case i.Passthrough:
-		return "ask with https://, because Ingress " + i.Name.String() + " passes only TLS through"
+		return "use https://, because Ingress " + i.Name.String() + " passes only TLS through"
 	}
-	return "run minato with --ssl-passthrough (ingress-nginx: --enable-ssl-passthrough), and ask with https://; without " +
+	return "run minato with --ssl-passthrough (ingress-nginx: --enable-ssl-passthrough), and use https://; without " +
 		"the flag, the annotation ssl-passthrough of Ingress " + i.Name.String() + " has no effect"
 }
 

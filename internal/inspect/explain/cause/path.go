@@ -19,7 +19,7 @@ func DiagnoseLiteralPattern(
 	// Cut the path at the pattern, and drop the "." or "?" before it: "/api/.*" gives "/api/".
 	start = strings.TrimSuffix(strings.TrimSuffix(path[:patternIndex], "?"), ".")
 	prefix := "/" + strings.Trim(start, "/")
-	finding = model.PathLiteral.Findingf("the path %s of %s is no pattern: it is compared literally", path, object)
+	finding = model.PathLiteral.Findingf("the path %s of %s is not a pattern: it is compared literally", path, object)
 	switch looksLikeRegexp := strings.Contains(path, "(") || strings.Contains(path, ".*"); {
 	case object.Kind != "Ingress" && looksLikeRegexp:
 		finding.Fix = "set `type: RegularExpression`, or write " + prefix + " with `type: PathPrefix`"

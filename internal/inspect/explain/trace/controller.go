@@ -136,7 +136,8 @@ func (t *trace) checkPathToController(ing *model.Ingress, proxySvc *model.Servic
 	}
 
 	host := t.to.URL.Hostname()
-	t.result.Uncheckedf("the way from the client to the Ingress controller: DNS for %s, load balancer and firewalls", host)
+	t.result.Uncheckedf("the path from the client to the Ingress controller: DNS for %s, load balancer and firewalls",
+		host)
 	lacksAddress := proxySvc != nil && len(proxySvc.LoadBalancerAddrs)+len(proxySvc.LoadBalancerHosts) == 0
 	// A controller without a load balancer address is reachable at ports 80 and 443 only through hostNetwork, a hostPort
 	// or an externalIP.

@@ -167,7 +167,7 @@ func (t *trace) arrivalNode(svc *model.Service, f model.Frontend) *model.Node {
 		return nil
 	}
 
-	t.result.Notef("which node gets packets for %s is not known here: this is as seen by %s", addr, n.Name)
+	t.result.Notef("the node that receives packets for %s is unknown; assuming %s", addr, n.Name)
 	if f.Kind == model.ExternalIP {
 		t.result.AddDoubtWithoutAdvice(model.AddressUnreachable.Findingf(
 			"no Node has the address %s, and Kubernetes does not announce externalIPs", addr).

@@ -216,7 +216,7 @@ func (gt gatewayTrace) checkCertificate() {
 func (gt gatewayTrace) failWithoutBackend(code model.Code, status int, why string) {
 	switch gt.listener.Protocol {
 	case model.ListenHTTP, model.ListenHTTPS:
-		gt.result.Refuse(code, "the Gateway answers: error %d: %s", status, why)
+		gt.result.Refuse(code, "the Gateway answers with error %d: %s", status, why)
 	case model.ListenUDP:
 		gt.result.Drop(code, "the Gateway drops the packets: %s", why)
 	default:
@@ -239,9 +239,9 @@ func (gt gatewayTrace) applyRule(match route.GatewayExplanation, node string) {
 	r.HTTP.Route = match.Rule.String()
 	switch {
 	case match.Location != "":
-		r.Deliver("the Gateway answers: redirected (%d) to %s by %s", match.Rule.Spec.Policy.Redirect.Status,
-			match.Location, match.Rule.Name())
-		r.Advise("ask for %s to see where that goes", match.Location)
+		r.Deliver("the Gateway redirects to %s with status %d (%s)", match.Location,
+			match.Rule.Spec.Policy.Redirect.Status, match.Rule.Name())
+		r.Advise("explain %s to follow the redirect", match.Location)
 	case match.Rule.Spec.Problem != "" && !gt.conditions.IsManaged(gt.gateway):
 		r.Deliver("the Gateway's controller decides what %s does", match.Rule.Name())
 		r.AddDoubtWithoutAdvice(model.RuleInvalid.Finding("minato could not apply that rule: "+match.Failure,
@@ -312,7 +312,8 @@ func (gt gatewayTrace) addWeightedBackends(match route.GatewayExplanation, node 
 		to = req.Backends[0].Addr.String()
 	}
 
-	r.Deliver("the Gateway forwards it by %s, to %s%s", match.Rule.Name(), to, model.PrefixIfNotEmpty(", as ", match.Path))
+	rewrite := model.PrefixIfNotEmpty(", with the path ", match.Path)
+	r.Deliver("the Gateway forwards to %s (%s)%s", to, match.Rule.Name(), rewrite)
 	if failedFraction > 0 {
 		r.Doubt = cmp.Or(r.Doubt,
 			fmt.Sprintf("%s of the traffic fails: %s", route.FormatPercent(failedFraction), firstProblem))

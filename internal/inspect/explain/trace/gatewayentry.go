@@ -203,7 +203,7 @@ func (t *trace) checkPathToGateway(g *model.Gateway, proxySvc *model.Service) {
 		return
 	}
 
-	t.result.Uncheckedf("the way from the client to %s: DNS, load balancer and firewalls", g.Ref)
+	t.result.Uncheckedf("the path from the client to %s: DNS, load balancer and firewalls", g.Ref)
 	if t.to.Name == "" || t.ResolveUpstream == nil || t.from.Kind != explain.FromLAN || len(addresses) == 0 {
 		return
 	}
@@ -290,7 +290,7 @@ func (t *trace) followGatewayAddress() (done bool) {
 	case svc == nil: // an external load balancer, or hostNetwork proxies
 		t.result.Verdict = explain.Delivered
 		t.followGateway(g, addr.Port())
-		t.result.Uncheckedf("the way from the client to %s: no Service has its address", g.Ref)
+		t.result.Uncheckedf("the path from the client to %s: no Service has its address", g.Ref)
 		return true
 	}
 

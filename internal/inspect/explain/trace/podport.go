@@ -152,7 +152,7 @@ func (pc *backendPortCheck) reportWideSelector(svc *model.Service, w selectedWor
 	}
 }
 
-const uncheckedMachinePortText = "whether the machine answers at this port, and whether a firewall is on the way"
+const uncheckedMachinePortText = "whether the machine answers at this port, and whether a firewall blocks it"
 
 // probeHint returns the text that suggests --probe. It is empty for manifests, which cannot be probed.
 func probeHint(fromManifests bool) string {

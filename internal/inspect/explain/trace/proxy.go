@@ -25,7 +25,7 @@ func (t *trace) followRequest() {
 	}
 
 	if to.URL == nil {
-		r.Notef("an Ingress proxy answers: `minato explain http://HOST/PATH --from %s` follows a request on to its backends",
+		r.Notef("this is an Ingress proxy; to follow a request, run `minato explain http://HOST/PATH --from %s`",
 			r.From.FlagValue())
 		return
 	}
@@ -122,13 +122,13 @@ func (t *trace) setRequestVerdict(
 
 	if match.Pool != nil && !match.RedirectsToHTTPS && t.Ingresses().AuthFailure(match.Rule.Policy) != "" {
 		req.Backends = nil
-		r.Refuse(model.AuthUnreachable, "the Ingress proxy answers: error 500 by %s: %s", match.Rule,
+		r.Refuse(model.AuthUnreachable, "the Ingress proxy answers with error 500 (%s): %s", match.Rule.Origin(),
 			t.Ingresses().AuthFailure(match.Rule.Policy))
 		r.SetRootCause(model.Finding{Fix: "start that server, or correct auth-url in " + match.Rule.Source.String()})
 		return
 	}
 
-	r.SetVerdict(verdict, model.RouteMissing, "the Ingress proxy answers: %s", match.Outcome)
+	r.SetVerdict(verdict, model.RouteMissing, "the Ingress proxy %s", match.Outcome)
 	r.Advice = append(r.Advice, match.Advice...)
 	switch {
 	case len(req.Backends) > 0 && service != nil:
@@ -282,7 +282,7 @@ func addPoolBackends(req *explain.Request, match route.Explanation, endpoints ca
 	pool := match.Pool
 	forwarded := "passes the client's address on in X-Forwarded-For"
 	if match.Rule.Passthrough {
-		forwarded = "cannot pass the client's address on, because the backend ends TLS"
+		forwarded = "cannot pass the client's address on, because the backend terminates TLS"
 	}
 
 	for _, b := range pool.Backends {
@@ -313,7 +313,7 @@ func describeCertificate(match route.Explanation, defaultCert *model.Certificate
 
 	switch {
 	case match.Rule != nil && match.Rule.Passthrough:
-		return "that of the backend, which ends TLS itself"
+		return "that of the backend, which terminates TLS itself"
 	case hostTLS == nil:
 		return fallback + ": no Ingress has TLS for the host"
 	case hostTLS.Certificate == nil && hostTLS.Secret != "":

@@ -39,7 +39,7 @@ func (t *trace) startAtTraefik() bool {
 		return false
 	}
 	if !t.FromManifests {
-		t.result.Uncheckedf("the way from the client to Traefik: DNS for %s, load balancer and firewalls", t.to.Host())
+		t.result.Uncheckedf("the path from the client to Traefik: DNS for %s, load balancer and firewalls", t.to.Host())
 	}
 	return true
 }
@@ -138,7 +138,7 @@ func (t *trace) chooseTraefikRoute(
 func (t *trace) failWithTraefik404(hostRoutes []*facts.TraefikRoute, skipped model.Finding) {
 	r := t.result
 	host := t.to.Host()
-	r.Refuse(model.RouteMissing, "Traefik answers: error 404: no route matches the request")
+	r.Refuse(model.RouteMissing, "Traefik answers with error 404: no route matches the request")
 	for _, route := range hostRoutes {
 		r.HTTP.UnusedRules = append(r.HTTP.UnusedRules, fmt.Sprintf("%s: %s%s", route, route.Rule,
 			model.PrefixIfNotEmpty(", at ", strings.Join(route.EntryPoints, ", "))))
@@ -204,14 +204,14 @@ func (t *trace) followTraefikRoute(route *facts.TraefikRoute) {
 	to := fmt.Sprintf("one of %d backends", len(req.Backends))
 	switch {
 	case len(req.Backends) == 0 && uncheckedBackend == "":
-		r.Refuse(model.BackendInvalid, "Traefik answers: error 503 by %s: no backend is ready", route)
+		r.Refuse(model.BackendInvalid, "Traefik answers with error 503 (%s): no backend is ready", route)
 		r.Advise("%s", cmp.Or(rootCause.Fix, "name a Service in "+route.Ref.String()))
 		r.SetRootCause(rootCause)
 		return
 	case len(req.Backends) == 1 && uncheckedBackend == "":
-		r.Deliver("Traefik forwards it by %s, to %s", route, req.Backends[0].Addr)
+		r.Deliver("Traefik forwards to %s (%s)", req.Backends[0].Addr, route)
 	default:
-		r.Deliver("Traefik forwards it by %s, to %s", route, cmp.Or(uncheckedBackend, to))
+		r.Deliver("Traefik forwards to %s (%s)", cmp.Or(uncheckedBackend, to), route)
 	}
 
 	if failedFraction > 0 {
