@@ -86,7 +86,7 @@ func checkFirewalls(_ context.Context, s System, _ Options) (Finding, error) {
 // before the other cluster has written firewall rules.
 func checkKubeletPort(_ context.Context, s System, opts Options) (Finding, error) {
 	if !opts.HostIsNode || opts.InstanceRunning {
-		return okFinding("owned by the cluster's nodes")
+		return okFinding("no conflict; the cluster's nodes can use it")
 	}
 
 	err := s.TryListen(":10250")
@@ -105,7 +105,7 @@ func checkKubeletPort(_ context.Context, s System, opts Options) (Finding, error
 // load balancer address.
 func checkHTTPPorts(_ context.Context, s System, opts Options) (Finding, error) {
 	if !opts.HostIsNode || opts.InstanceRunning {
-		return okFinding("owned by the cluster's nodes")
+		return okFinding("no conflict; the cluster's nodes can use it")
 	}
 
 	for _, port := range []uint16{80, 443} {
