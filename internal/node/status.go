@@ -25,6 +25,7 @@ import (
 	"minato/internal/sys/controlsocket"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
+	"minato/internal/text/layout"
 )
 
 // Name is the name of the node.
@@ -219,9 +220,9 @@ func readSearchPath(file string) (path []string) {
 	return path
 }
 
-// WriteView writes one view of `minato show`, for all Services or for the one that q selects.
+// WriteView writes one view of `minato show`, for all Services or for those that q selects.
 func (n *Node) WriteView(w io.Writer, view string, q controlsocket.Query) error {
-	service, err := show.ResolveService(n.Snapshot(), q)
+	service, err := show.ResolveFilter(n.Snapshot(), q)
 	if err != nil {
 		return err
 	}
@@ -236,7 +237,7 @@ func (n *Node) WriteView(w io.Writer, view string, q controlsocket.Query) error 
 	case q.Output != controlsocket.OutputText:
 		return controlsocket.Encode(w, q.Output, v.Rows)
 	}
-	return v.WriteText(w)
+	return v.Print(w, layout.Layout{Width: q.TerminalWidth, Verbose: q.Verbose})
 }
 
 // buildView collects the data for one view of `minato show`. It fails if the node does not run the view's component.

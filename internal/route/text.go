@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,22 +29,28 @@ func (p *Plan) WriteText(w io.Writer) error {
 		pool.writeText(&b)
 	}
 
-	for _, problem := range p.AllClassProblems() {
+	for _, problem := range p.AllProblems() {
 		fmt.Fprintf(&b, "problem %s\n", problem)
-	}
-	for ing := range p.snapshot.Ingresses() {
-		for _, problem := range p.Findings(ing.Name) {
-			fmt.Fprintf(&b, "problem %s: %s\n", ing.Name, problem)
-		}
-	}
-	for route := range p.snapshot.GatewayAPI.Routes.Values() {
-		for _, problem := range RouteProblems(route) {
-			fmt.Fprintf(&b, "problem %s %s\n", route.Ref, problem)
-		}
 	}
 
 	_, err := io.WriteString(w, b.String())
 	return err
+}
+
+// AllProblems lists the problems of all IngressClasses, Ingresses and routes. Each one names its object.
+func (p *Plan) AllProblems() []string {
+	problems := slices.Clone(p.AllClassProblems())
+	for ing := range p.snapshot.Ingresses() {
+		for _, problem := range p.Findings(ing.Name) {
+			problems = append(problems, fmt.Sprintf("%s: %s", ing.Name, problem))
+		}
+	}
+	for route := range p.snapshot.GatewayAPI.Routes.Values() {
+		for _, problem := range RouteProblems(route) {
+			problems = append(problems, fmt.Sprintf("%s %s", route.Ref, problem))
+		}
+	}
+	return problems
 }
 
 func (p *Plan) writeHosts(b *strings.Builder, indent string) {

@@ -56,6 +56,10 @@ func TestExplainAndStatusFitATerminal(t *testing.T) {
 		expect("explain typo:80 -v"+way, failure, full, "!"+folded)
 	}
 	expect("explain typo:80", `^verdict `+rest+`cause `+rest+`fix `+rest+`\nfrom `)
+	w.Kubectl(t, "exec", "web-0", "--", "sh", "-c", "wget -qO- -T 10 web || true") // the page does not exist
+	expect("flows", `^CLIENT +SERVICE +OUTCOME +COUNT`, `(?m)^default/web-0 +default/web:80 +ok +1$`)
+	expect("show svc -n default", `^SERVICE +TYPE`, `(?m)^default/typo .* 0/0$`, "!kube-dns")
+	expect("show frontends kube-dns -n kube-system", ` local `, "!reject")
 	expect("status", `^healthy +2 nodes.*\n(.*\n){3}$`)
 	expect("status -v", `(?m)^node2 +nftables .* ok$`)
 	expect("status | cat", `(?m)^node2 +nftables .* ok$`)

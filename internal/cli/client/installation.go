@@ -44,10 +44,19 @@ func (i *Installation) shouldQueryPods(podFlags ...string) bool {
 
 // printResponse is like Options.printResponse, but can also reach a remote instance through its Kubernetes API.
 func (i *Installation) printResponse(ctx context.Context, path string, q url.Values, out io.Writer) error {
-	if i.remoteClient != nil {
-		return copyResponse(ctx, i.remoteClient, path, q, out)
+	client, err := i.instanceClient()
+	if err != nil {
+		return err
 	}
-	return i.options.printResponse(ctx, path, q, out)
+	return copyResponse(ctx, client, path, q, out)
+}
+
+// instanceClient returns a client for the instance, which may be a remote one.
+func (i *Installation) instanceClient() (*controlsocket.Client, error) {
+	if i.remoteClient != nil {
+		return i.remoteClient, nil
+	}
+	return i.options.Client()
 }
 
 // withCluster connects to the cluster and calls f. If f returns false and no error, the command fails without printing

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -47,10 +46,10 @@ func (c *Cluster) Show(ctx context.Context, view, pod string, q controlsocket.Qu
 		return p, err
 	}
 
-	body, err := c.sendRequest(ctx, p, "/show/"+view, url.Values{
-		"selector": {q.Selector},
-		"output":   {q.Output},
-	}, c.longTimeout())
+	body, err := c.sendRequest(ctx, p, "/show/"+view, q.ShowParams(), c.longTimeout())
+	if _, ok := q.SelectedNamespace(); ok && isNotFound(err) {
+		return p, fmt.Errorf("%s is too old to show one namespace; upgrade it, name a Service, or leave out -n", p)
+	}
 	if err == nil {
 		defer body.Close()
 		_, err = io.Copy(w, body)

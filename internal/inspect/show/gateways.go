@@ -127,8 +127,8 @@ func newGatewayRule(r route.GatewayRule) GatewayRule {
 }
 
 func usesService(r *model.RouteRule, s model.ServiceName) bool {
-	return slices.ContainsFunc(r.Backends, func(b model.RouteBackend) bool { return b.Service == s }) ||
-		slices.ContainsFunc(r.Mirrors, func(m model.RouteMirror) bool { return m.Backend.Service == s })
+	return slices.ContainsFunc(r.Backends, func(b model.RouteBackend) bool { return selects(s, b.Service) }) ||
+		slices.ContainsFunc(r.Mirrors, func(m model.RouteMirror) bool { return selects(s, m.Backend.Service) })
 }
 
 func writeGateways(rows []Gateway, w io.Writer) error {

@@ -8,6 +8,7 @@ import (
 	"text/tabwriter"
 
 	"minato/internal/dataplane/nftables"
+	"minato/internal/inspect/explain"
 	"minato/internal/model"
 )
 
@@ -31,6 +32,20 @@ type EndpointCounter struct {
 	Forwarded *uint64        `json:"forwarded"` // null if it is not counted
 }
 
+func connectionsView(w World, only model.ServiceName) (View, error) {
+	// The kernel's counters are read for one Service or for all, so a namespace is filtered afterwards.
+	var service model.ServiceName
+	if only.Name != "" {
+		service = only
+	}
+
+	rows, err := w.Connections(service)
+	rows = slices.DeleteFunc(rows, func(r ConnectionCounters) bool {
+		return !selects(only, explain.ParseObjectName(r.Service))
+	})
+	return View{Rows: rows, WriteText: func(out io.Writer) error { return writeConnections(rows, out) }}, err
+}
+
 func writeConnections(rows []ConnectionCounters, w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(t, "SERVICE\tPORT\tPROTOCOL\tFAMILY\tPOLICY\tFORWARDED\tREFUSED\tDROPPED")
@@ -51,9 +66,7 @@ func writeConnections(rows []ConnectionCounters, w io.Writer) error {
 // nftablesView shows the nftables plan, and where the kernel differs from it.
 func nftablesView(w World, only model.ServiceName) (View, error) {
 	p := nftables.NewPlan(w.Snapshot, w.NodeLocalServices)
-	if (only != model.ServiceName{}) {
-		p.Services = slices.DeleteFunc(slices.Clone(p.Services), func(s *nftables.ServicePlan) bool { return s.Name != only })
-	}
+	p.Services = slices.DeleteFunc(p.Services, func(s *nftables.ServicePlan) bool { return !selects(only, s.Name) })
 
 	rows, err := ruleRows(p, w.KernelState)
 	writeText := func(out io.Writer) error {

@@ -26,6 +26,8 @@ type Service struct {
 	ExternalTrafficPolicy string       `json:"externalTrafficPolicy"`
 	AffinitySeconds       int          `json:"affinitySeconds,omitempty"`
 	Warnings              []string     `json:"warnings,omitempty"`
+
+	isNodeLocal bool // each node serves it locally, without endpoints
 }
 
 // Port is a port of a Service.
@@ -155,7 +157,7 @@ type Rule struct {
 	KernelDifferences []string         `json:"kernel,omitempty"` // how the kernel's rules differ from this row
 }
 
-func serviceRows(s *model.Snapshot) []Service {
+func serviceRows(s *model.Snapshot, nodeLocal map[model.ServiceName]bool) []Service {
 	out := []Service{}
 	for svc := range s.Services() {
 		r := Service{
@@ -170,6 +172,7 @@ func serviceRows(s *model.Snapshot) []Service {
 			AffinitySeconds:       int(svc.SessionAffinity.Seconds()),
 			InternalTrafficPolicy: svc.InternalTrafficPolicy.String(),
 			ExternalTrafficPolicy: svc.ExternalTrafficPolicy.String(),
+			isNodeLocal:           nodeLocal[svc.Name],
 		}
 
 		for _, p := range svc.Ports {
@@ -198,10 +201,14 @@ func serviceRows(s *model.Snapshot) []Service {
 	return out
 }
 
-func frontendRows(s *model.Snapshot, only model.ServiceName) []Frontend {
+// verdictLocal is the verdict of a frontend at which the node itself listens, like the DNS server of `minato up`.
+const verdictLocal = "local"
+
+func frontendRows(w World, only model.ServiceName) []Frontend {
+	s := w.Snapshot
 	out := []Frontend{}
 	for svc := range s.Services() {
-		if (only != model.ServiceName{}) && svc.Name != only {
+		if !selects(only, svc.Name) {
 			continue
 		}
 		for _, f := range svc.Frontends {
@@ -214,6 +221,10 @@ func frontendRows(s *model.Snapshot, only model.ServiceName) []Frontend {
 				Port:     f.PortName,
 				Verdict:  sel.Verdict.String(),
 				Backends: []netip.AddrPort{},
+			}
+			if w.NodeLocalServices[svc.Name] {
+				r.Verdict = verdictLocal
+				sel.Backends = nil
 			}
 			for _, b := range sel.Backends {
 				r.Backends = append(r.Backends, b.Addr)
@@ -293,7 +304,7 @@ func skipReasonsByNode(skipped []announce.SkippedNode) map[string]string {
 func routeRows(p *route.Plan, only model.ServiceName) Routes {
 	out := Routes{Hosts: []Host{}, Gateways: gatewayRows(p, only), Backends: []Pool{}}
 	showAll := only == model.ServiceName{}
-	isShown := func(n table.PoolName) bool { return showAll || n.Service == only }
+	isShown := func(n table.PoolName) bool { return selects(only, n.Service) }
 	for _, class := range append([]string{""}, p.DedicatedClasses()...) {
 		out.Hosts = append(out.Hosts, hostRows(p.ClassView(class), class, showAll, isShown)...)
 	}

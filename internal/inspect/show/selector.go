@@ -29,6 +29,23 @@ func ResolveService(s *model.Snapshot, q controlsocket.Query) (n model.ServiceNa
 	return n, nil
 }
 
+// ResolveFilter is like ResolveService, but also accepts the selector NAMESPACE/, for all Services of a namespace. The
+// result then has no Name.
+func ResolveFilter(s *model.Snapshot, q controlsocket.Query) (model.ServiceName, error) {
+	if namespace, ok := q.SelectedNamespace(); ok {
+		return model.ServiceName{Namespace: namespace}, nil
+	}
+	return ResolveService(s, q)
+}
+
+// selects reports whether a result of ResolveFilter includes a Service.
+func selects(only, service model.ServiceName) bool {
+	if only.Name == "" {
+		return only.Namespace == "" || only.Namespace == service.Namespace
+	}
+	return only == service
+}
+
 // NotFoundError is the error for a Service that does not exist. It suggests the one that may be meant.
 func NotFoundError(s *model.Snapshot, name model.ServiceName) error {
 	hint := "`kubectl get services -A` lists all"

@@ -25,6 +25,7 @@ import (
 	"minato/internal/loadbalancer/ipam"
 	"minato/internal/model"
 	"minato/internal/route"
+	"minato/internal/text/layout"
 )
 
 // Views lists the names that NewView accepts.
@@ -49,20 +50,30 @@ type World struct {
 // docs/reference/cli.md.
 type View struct {
 	Rows      any
-	WriteText func(io.Writer) error
+	WriteText func(io.Writer) error // writes the text for a pipe, which scripts may parse
+
+	printTable func(w io.Writer, width int) error // nil if a terminal gets the same text as a pipe
+}
+
+// Print writes the view as text: as a table for a terminal, or else with WriteText.
+func (v View) Print(w io.Writer, l layout.Layout) error {
+	if l.IsCompact() && v.printTable != nil {
+		return v.printTable(w, l.Width)
+	}
+	return v.WriteText(w)
 }
 
 // ErrUnknownView means that no view has the requested name.
 var ErrUnknownView = errors.New("no such view")
 
-// NewView builds the named view. If only is set, the view is limited to that Service.
+// NewView builds the named view. If only is set, the view is limited to that Service, or to its namespace if it has no
+// Name.
 func NewView(name string, w World, only model.ServiceName) (View, error) {
 	switch name {
 	case "nftables":
 		return nftablesView(w, only)
 	case "connections":
-		rows, err := w.Connections(only)
-		return View{rows, func(out io.Writer) error { return writeConnections(rows, out) }}, err
+		return connectionsView(w, only)
 	}
 	v, ok := viewWithoutKernelState(name, w, only)
 	if !ok {
@@ -79,53 +90,79 @@ func viewWithoutKernelState(name string, w World, only model.ServiceName) (View,
 	case "services":
 		s := w.Snapshot
 		if !showAll {
-			s = singleServiceSnapshot(s, only)
+			s = reducedSnapshot(s, only)
 		}
-		return View{serviceRows(s), s.WriteText}, true
+		rows := serviceRows(s, w.NodeLocalServices)
+		return View{
+			Rows:       rows,
+			WriteText:  s.WriteText,
+			printTable: func(out io.Writer, width int) error { return printServices(out, rows, width) },
+		}, true
 	case "frontends":
-		rows := frontendRows(w.Snapshot, only)
-		return View{rows, func(out io.Writer) error { return writeFrontends(rows, out) }}, true
+		rows := frontendRows(w, only)
+		return View{
+			Rows:       rows,
+			WriteText:  func(out io.Writer) error { return writeFrontends(rows, out) },
+			printTable: func(out io.Writer, width int) error { return printFrontends(out, rows, width) },
+		}, true
 	case "addresses":
 		return addressesView(w.Snapshot, only), true
 	case "announcements":
 		p := announce.New(w.Snapshot)
 		list := p.Announcements()
 		if !showAll {
+			isSelected := func(s model.ServiceName) bool { return selects(only, s) }
 			list = slices.DeleteFunc(slices.Clone(list),
-				func(a *announce.Announcement) bool { return !slices.Contains(a.Services, only) })
+				func(a *announce.Announcement) bool { return !slices.ContainsFunc(a.Services, isSelected) })
 		}
 		rows := announcementRows(list, w)
-		return View{rows, func(out io.Writer) error {
+		return View{Rows: rows, WriteText: func(out io.Writer) error {
 			return errors.Join(announce.WriteText(out, list), writeDSRPorts(out, rows), report.WriteSessions(out, w.Sessions))
 		}}, true
 	case "routes":
-		rows := routeRows(w.RoutePlan, only)
-		text := w.RoutePlan.WriteText
-		if !showAll {
-			text = func(out io.Writer) error { return writeRoutes(rows, out) }
-		}
-		return View{rows, text}, true
+		return routesView(w.RoutePlan, only), true
 	case "dns":
 		records := w.DNSRecords.Records()
 		if !showAll {
 			records = slices.DeleteFunc(records, func(r dns.Record) bool { return !belongsToService(r, only) })
 		}
-		return View{records, func(out io.Writer) error { return writeRecords(records, out) }}, true
+		return View{
+			Rows:       records,
+			WriteText:  func(out io.Writer) error { return writeRecords(records, out) },
+			printTable: func(out io.Writer, width int) error { return printRecords(out, records, width) },
+		}, true
 	}
 	return View{}, false
 }
 
-// singleServiceSnapshot reduces a snapshot to one Service, the nodes, and the conflicts of that Service.
-func singleServiceSnapshot(s *model.Snapshot, only model.ServiceName) *model.Snapshot {
+func routesView(p *route.Plan, only model.ServiceName) View {
+	rows := routeRows(p, only)
+	if only != (model.ServiceName{}) {
+		return View{
+			Rows:       rows,
+			WriteText:  func(w io.Writer) error { return writeRoutes(rows, w) },
+			printTable: func(w io.Writer, width int) error { return printRoutes(w, rows, width) },
+		}
+	}
+
+	return View{Rows: rows, WriteText: p.WriteText, printTable: func(w io.Writer, width int) error {
+		return errors.Join(printRoutes(w, rows, width), printStreamsAndProblems(w, p, width))
+	}}
+}
+
+// reducedSnapshot reduces a snapshot to the nodes, the selected Services, and the conflicts of these Services.
+func reducedSnapshot(s *model.Snapshot, only model.ServiceName) *model.Snapshot {
 	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		for n := range s.Nodes() {
 			e.SetNode(n)
 		}
-		if svc := s.Service(only); svc != nil {
-			e.SetService(svc)
+		for svc := range s.Services() {
+			if selects(only, svc.Name) {
+				e.SetService(svc)
+			}
 		}
 		e.SetConflicts(slices.DeleteFunc(slices.Clone(s.Conflicts()),
-			func(c model.Conflict) bool { return c.Winner != only && c.Loser != only }))
+			func(c model.Conflict) bool { return !selects(only, c.Winner) && !selects(only, c.Loser) }))
 	})
 }
 
@@ -144,16 +181,22 @@ func addressesView(s *model.Snapshot, only model.ServiceName) View {
 	}
 
 	p := ipam.Allocate(s, nil)
-	if (only != model.ServiceName{}) {
-		p.Decisions = slices.DeleteFunc(p.Decisions, func(d ipam.Decision) bool { return d.Service != only })
-	}
+	p.Decisions = slices.DeleteFunc(p.Decisions, func(d ipam.Decision) bool { return !selects(only, d.Service) })
 
-	return View{allocationRows(l.ConfigLocation, p), func(w io.Writer) error {
-		if _, err := fmt.Fprintf(w, "pools by %s\n\n", l.ConfigLocation); err != nil {
+	return View{Rows: allocationRows(l.ConfigLocation, p), WriteText: func(w io.Writer) error {
+		if _, err := fmt.Fprintf(w, "%s\n\n", describePoolSource(l)); err != nil {
 			return err
 		}
 		return p.WriteText(w)
 	}}
+}
+
+// describePoolSource says where the address pools are configured.
+func describePoolSource(l *model.LoadBalancing) string {
+	if len(l.Pools) == 0 && l.Problem == "" {
+		return "no address pool is configured; create an IPAddressPool"
+	}
+	return "addresses come from " + l.ConfigLocation
 }
 
 func writeFrontends(rows []Frontend, w io.Writer) error {
@@ -201,9 +244,9 @@ func writeRecords(records []dns.Record, w io.Writer) error {
 }
 
 // belongsToService reports whether a record belongs to a Service: its name or its data contains the Service's DNS name.
+// If s has no Name, it stands for all Services of its namespace.
 func belongsToService(r dns.Record, s model.ServiceName) bool {
-	containsService := func(name string) bool {
-		return strings.Contains("."+name, "."+s.Name+"."+s.Namespace+".svc.")
-	}
+	domain := model.PrefixIfNotEmpty(".", s.Name) + "." + s.Namespace + ".svc."
+	containsService := func(name string) bool { return strings.Contains("."+name, domain) }
 	return containsService(r.Name) || containsService(r.Data)
 }

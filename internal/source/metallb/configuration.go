@@ -115,7 +115,7 @@ func populateFromConfigMap(l *model.LoadBalancing, namespace string, defaults []
 	switch {
 	case newest == nil && len(defaults) > 0:
 		l.Pools = defaults
-		l.ConfigLocation = "the default, because there is neither an IPAddressPool nor " + origin
+		l.ConfigLocation = "the default pool, because there is neither an IPAddressPool nor " + origin
 		return
 	case newest == nil:
 		l.ConfigLocation = "nothing, because there is neither an IPAddressPool nor " + origin

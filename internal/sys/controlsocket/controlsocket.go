@@ -46,9 +46,31 @@ type Query struct {
 	Output        string // OutputText, OutputJSON or OutputYAML
 	Selector      string // show and flows: only this Service
 	Watch         bool   // status and flows: keep printing changes
-	TerminalWidth int    // explain and status: the columns of the client's terminal; 0 if it has none
-	Verbose       bool   // explain and status: do not shorten the output on a terminal
+	TerminalWidth int    // the columns of the client's terminal; 0 if it has none
+	Verbose       bool   // do not shorten the output on a terminal
 	Strict        bool   // explain: use a separate exit code if the result is uncertain
+}
+
+// SelectNamespace makes a query of show select all Services of a namespace. It uses the selector, because older
+// releases then answer with an error. They would ignore Namespace, and show all Services.
+func (q *Query) SelectNamespace(namespace string) { q.Selector = namespace + "/" }
+
+// SelectedNamespace returns the argument of SelectNamespace, if that was called.
+func (q Query) SelectedNamespace() (namespace string, ok bool) {
+	namespace, name, hasSlash := strings.Cut(q.Selector, "/")
+	return namespace, hasSlash && namespace != "" && name == ""
+}
+
+// ShowParams returns the parameters of a request for a view of show.
+func (q Query) ShowParams() url.Values {
+	return url.Values{
+		"node":      {q.Node},
+		"namespace": {q.Namespace},
+		"selector":  {q.Selector},
+		"output":    {q.Output},
+		"width":     {strconv.Itoa(q.TerminalWidth)},
+		"verbose":   {strconv.FormatBool(q.Verbose)},
+	}
 }
 
 // The output formats. Text is a table or plain lines.
