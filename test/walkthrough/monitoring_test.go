@@ -31,13 +31,15 @@ const guardedRoutes = `
 
 func TestPrometheusAlertsOnFailingTrafficAndAnswersEveryPanel(t *testing.T) {
 	t.Parallel()
-	w := world.Start(t, world.Config{Up: []string{"--nodes=1"}, Images: []string{"nginx"}, IPv4: "the manifests have IPv4"})
+	w := world.Start(t, world.Config{Up: []string{"--nodes=1"}, Images: []string{"nginx", "busybox"},
+		IPv4: "the manifests have IPv4"})
 	server := startPrometheus(t, w)
 	w.Must(t, "sh", "-c", "echo '"+closedDevice+guardedRoutes+"' | kubectl apply -f -")
 	w.Kubectl(t, "create", "deployment", "web", "--image=nginx") // its endpoint has a programming latency
 	w.Kubectl(t, "expose", "deployment", "web", "--port=80")
+	w.Kubectl(t, "run", "client", "--image=busybox", "--", "sleep", "3600")
 
-	// await sends traffic until a query has a result. Ten times as much comes from a scanner as from failing clients.
+	// await sends traffic until a query has a result. Most of it imitates a scanner.
 	await := func(query string) {
 		t.Helper()
 		world.Eventually(t, podTime, func() error {
@@ -53,7 +55,7 @@ func TestPrometheusAlertsOnFailingTrafficAndAnswersEveryPanel(t *testing.T) {
 				}
 			}
 			w.OnNode("node1", "curl", "-s", "-m", "5", "http://10.96.0.99/[1-5]")
-			w.Verb("kubectl", "exec", "deployment/web", "--", "getent", "hosts", "web")
+			w.Verb("kubectl", "exec", "client", "--", "nslookup", "web.default.svc.cluster.local")
 			return fmt.Errorf("there is no result for %s", query)
 		})
 	}
