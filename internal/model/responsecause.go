@@ -13,7 +13,7 @@ const (
 	CauseTimeout         ResponseCause = "timeout"          // the backend did not respond in time
 	CauseReset           ResponseCause = "reset"            // the backend closed the connection without a response
 	CauseInvalidResponse ResponseCause = "invalid_response" // the backend's response was not valid HTTP
-	CauseBackendError    ResponseCause = "backend_error"    // the backend itself responded with a 5xx status
+	CauseBackendError    ResponseCause = "backend_error"    // the backend itself responded with 5xx, except 501 and 505
 	CauseInvalidRoute    ResponseCause = "invalid_route"    // the rule fails closed, or has no valid backend
 	CauseAuthError       ResponseCause = "auth_error"       // the authentication server failed
 	CauseLoop            ResponseCause = "loop"             // the request kept returning to the proxy
@@ -25,7 +25,7 @@ const (
 	CauseConfigured  ResponseCause = "configured"  // a redirect, a static response or a CORS preflight
 	CauseNoRoute     ResponseCause = "no_route"    // no rule matches the host and path
 	CauseDenied      ResponseCause = "denied"      // access control rejected the client
-	CauseLimited     ResponseCause = "limited"     // the client exceeded a rate or connection limit
+	CauseLimited     ResponseCause = "limited"     // the client exceeded a rate limit, or its share of the proxy
 	CauseTooLarge    ResponseCause = "too_large"   // the request exceeded a size limit
 	CauseBadRequest  ResponseCause = "bad_request" // the request was malformed, or its body stalled
 	CauseMisdirected ResponseCause = "misdirected" // the request needs a new connection (status 421)

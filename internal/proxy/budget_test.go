@@ -59,6 +59,9 @@ func TestTheStreamsOfOneClientLeaveRoomForOthers(t *testing.T) {
 	if statuses[200] != 6+42/2 || statuses[503] != 13 {
 		t.Errorf("the statuses are %v", statuses)
 	}
+	eventually(t, "the refusals to count as the client's limit", func() bool {
+		return w.metric("requests_by_cause_total limited i-events default") == 13
+	})
 	begins(t, "another client", askOver(w.dialFrom(2), "other"), "200 hello")
 	if all := metrics(t, limits); all["minato_proxy_refused_total files"] != 13 {
 		t.Errorf("the metrics are %v", all)

@@ -37,6 +37,7 @@ func TestEachFailureKeepsItsCauseInTheLogAndTheMetrics(t *testing.T) {
 		{name: "ok", backend: ok, status: 200},
 		{name: "own-404", backend: responding(404), status: 404},
 		{name: "own-502", backend: responding(502), status: 502, cause: "backend_error"},
+		{name: "own-501", backend: responding(501), status: 501},
 		{name: "empty", status: 503, cause: "no_endpoint"},
 		{name: "closed-port", backend: nobody(t), status: 502, cause: "refused"},
 		{name: "hangs-up", backend: afterRequest(""), status: 502, cause: "reset"},
@@ -47,6 +48,8 @@ func TestEachFailureKeepsItsCauseInTheLogAndTheMetrics(t *testing.T) {
 			status: 503, cause: "invalid_route"},
 		{name: "auth-down", backend: ok, annotations: []string{"auth-url: 'http://down.default.svc.cluster.local'"},
 			status: 500, cause: "auth_error"},
+		{name: "auth-picky", backend: ok, annotations: []string{"auth-url: 'http://picky.default.svc.cluster.local'"},
+			status: 500, cause: "too_large"},
 		{name: "allowlist", backend: ok, annotations: []string{"allowlist-source-range: 192.0.2.0/24"},
 			status: 403, cause: "denied"},
 		{name: "sign-in", backend: ok, status: 302, cause: "denied",
@@ -63,6 +66,7 @@ func TestEachFailureKeepsItsCauseInTheLogAndTheMetrics(t *testing.T) {
 	}
 
 	documents := []string{ingressClass, serviceAt("pages", ok), serviceAt("down", nobody(t)),
+		serviceAt("picky", responding(http.StatusRequestHeaderFieldsTooLarge)),
 		serviceAt("login", responding(http.StatusUnauthorized))}
 	for _, c := range cases {
 		documents = append(documents, serviceAt(c.name, strings.Fields(c.backend)...),

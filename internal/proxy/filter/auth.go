@@ -59,14 +59,26 @@ func (x *exchange) denyOnAuthError(result upstream.FetchResult, err error) *deni
 	x.logDebug("ingress: authentication failed", err)
 	x.reportFailure("the server for authentication", err)
 
-	// A client must not be able to make the auth server look broken.
-	cause := model.CauseAuthError
-	if x.ctx.Err() != nil {
-		cause = model.CauseClientGone
-	} else if errors.Is(err, errExpansionTooLong) {
-		cause = model.CauseTooLarge
-	}
+	cause := x.causeOfAuthError(result, err)
 	return &denial{cause: cause, status: http.StatusInternalServerError, reason: reason}
+}
+
+// causeOfAuthError returns the cause for a failed auth subrequest. The subrequest has the client's headers, so a client
+// can provoke some of the errors. These must not make the auth server look broken.
+func (x *exchange) causeOfAuthError(result upstream.FetchResult, err error) model.ResponseCause {
+	switch result.Status {
+	case http.StatusBadRequest:
+		return model.CauseBadRequest
+	case http.StatusRequestEntityTooLarge, http.StatusRequestURITooLong, http.StatusRequestHeaderFieldsTooLarge:
+		return model.CauseTooLarge
+	case http.StatusTooManyRequests:
+		return model.CauseLimited
+	}
+
+	if errors.Is(err, errExpansionTooLong) {
+		return model.CauseTooLarge
+	}
+	return cmp.Or(x.causeOutsideServer(err), model.CauseAuthError)
 }
 
 // fetchExternalAuth returns the auth server's response to the request, from the cache if auth-cache-key is set.

@@ -116,10 +116,18 @@ func (x *exchange) budgetHolder() connlimit.ClaimOwner {
 	return holder
 }
 
+// causeOfOverload distinguishes a client that has exhausted its own share of the Budget from a proxy that is too busy.
+func (x *exchange) causeOfOverload() model.ResponseCause {
+	if x.chain.Budget.IsMostlyHeldBy(x.budgetHolder().Client) {
+		return model.CauseLimited
+	}
+	return model.CauseOverloaded
+}
+
 // rejectOverloaded responds with 503. It sends no body and ignores the rule's policy, so that the response needs no
 // further resources.
 func (x *exchange) rejectOverloaded() bool {
-	x.recordCause(model.CauseOverloaded)
+	x.recordCause(x.causeOfOverload())
 	x.respondWith(http.StatusServiceUnavailable)
 	x.responseSource = fromProxyError
 	x.policy = emptyPolicy

@@ -49,6 +49,25 @@ func (x *exchange) handleBackendError(err error) bool {
 	return x.reject(cause, http.StatusBadGateway, "The backend could not be reached, or its answer was not HTTP.")
 }
 
+// causeOutsideServer returns the cause of a failed call if the client or the proxy is responsible, and "" if the server
+// that was called is.
+func (x *exchange) causeOutsideServer(err error) model.ResponseCause {
+	switch {
+	case x.ctx.Err() != nil:
+		return model.CauseClientGone
+	case errors.Is(err, connlimit.ErrBudgetExhausted):
+		return x.causeOfOverload()
+	}
+	return ""
+}
+
+// isServerError reports whether a backend's status means that it has failed. 501 and 505 only reject the client's
+// method or protocol.
+func isServerError(status int) bool {
+	return status >= http.StatusInternalServerError && status != http.StatusNotImplemented &&
+		status != http.StatusHTTPVersionNotSupported
+}
+
 // usesClassDefaultBackend reports whether the request was routed to the default backend of its ingress-nginx class.
 func (x *exchange) usesClassDefaultBackend() bool {
 	return x.nginxClass != nil && x.rule.IsDefault && x.rule.FirstPool().Service == x.nginxClass.Flags.DefaultBackend

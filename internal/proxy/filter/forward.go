@@ -2,7 +2,6 @@ package filter
 
 import (
 	"cmp"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -158,7 +157,7 @@ func forwardToBackend(x *exchange) bool {
 	if err := x.call.RoundTrip(x.ctx, x.pool, &x.out, &x.response); err != nil {
 		return x.handleBackendError(err)
 	}
-	if x.response.Status >= http.StatusInternalServerError {
+	if isServerError(x.response.Status) {
 		x.recordCause(model.CauseBackendError)
 	}
 

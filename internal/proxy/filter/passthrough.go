@@ -1,6 +1,7 @@
 package filter
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -34,7 +35,7 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.
 		return
 	}
 	if acquireBudget(x) {
-		x.dropConnection(model.CauseOverloaded, http.StatusServiceUnavailable)
+		x.dropConnection(x.causeOfOverload(), http.StatusServiceUnavailable)
 		return
 	}
 	if access := x.policy.Access; access != nil && checkClientAddress(x, access) != nil {
@@ -61,7 +62,8 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.
 		if errors.Is(err, upstream.ErrNoBackend) {
 			x.dropConnection(model.CauseNoEndpoint, http.StatusServiceUnavailable)
 		} else {
-			x.dropConnection(upstream.DescribeFailure(err).Cause, http.StatusBadGateway)
+			cause := cmp.Or(x.causeOutsideServer(err), upstream.DescribeFailure(err).Cause)
+			x.dropConnection(cause, http.StatusBadGateway)
 			x.reportFailure(pool.DisplayName(), err)
 		}
 		x.logDebug("ingress: TLS passthrough failed", err)

@@ -120,6 +120,21 @@ func (b *Budget) IsOverFairShare(namespace string) bool {
 	return held[resourceFiles] >= b.free[resourceFiles] || held[resourceMemory] >= b.free[resourceMemory]
 }
 
+// IsMostlyHeldBy reports whether a client has reached its share of a resource, and holds more of it than all other
+// clients together.
+func (b *Budget) IsMostlyHeldBy(client netip.Addr) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	for r, held := range b.usageByHolder[ClaimOwner{Client: ClientKey(client)}] {
+		heldByOthers := b.total[r] - b.free[r] - held
+		if client.IsValid() && held >= b.free[r] && held > heldByOthers {
+			return true
+		}
+	}
+	return false
+}
+
 // AcquireMemory claims only memory.
 func (b *Budget) AcquireMemory(h ClaimOwner, size int64) (c Claim, ok bool) {
 	return b.acquireFairShare(h, resourceAmounts{0, size})

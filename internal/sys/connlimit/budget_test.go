@@ -33,6 +33,9 @@ func TestNobodyUsesUpABudget(t *testing.T) {
 					claims = append(claims, claim)
 				}
 			}
+			if got := b.IsMostlyHeldBy(c.greedy(30).Client); got != (name == "a client") {
+				t.Errorf("%s: one client holds most of %s: %t", name, resourceNames[resource], got)
+			}
 			other, ok := b.Acquire(c.other, 0)
 			if refused := int(b.refusalCounts[resource].Load()); len(claims) != c.want || !ok || refused != 1000-c.want {
 				t.Errorf("%s gets %d claims of %s, want %d; %d refused; another one gets a claim: %t", name, len(claims),
