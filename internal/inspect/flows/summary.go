@@ -31,6 +31,12 @@ type Outcome struct {
 	Unit     string // the thing that is counted, such as "packet"; empty for connections
 }
 
+var (
+	outcomeDenied  = Outcome{Name: Denied, Severity: Failure, Unit: "packet"}
+	outcomeAudited = Outcome{Name: Audited, Severity: Warning, Unit: "packet"}
+	outcomeNoReply = Outcome{Name: "no reply", Severity: Failure}
+)
+
 // Observation is traffic from one client to one destination, with one outcome. It need not be a connection.
 type Observation struct {
 	Client      string     // "namespace/name" of the workload; empty if it is unknown
@@ -108,6 +114,10 @@ func (s *Summary) Print(w io.Writer, width int) error {
 	table := layout.Table{Width: width, Header: []string{"CLIENT", "SERVICE", "OUTCOME", "COUNT"}, DetailHeader: "DETAIL"}
 	for _, row := range rows {
 		details := plural.Truncate(slices.Sorted(maps.Keys(row.details)), maxDetails)
+		// Conntrack also lists the connections that a NetworkPolicy drops, but the backend is not to blame for those.
+		if row.outcome == outcomeNoReply && s.rows[summaryKey{row.client, row.destination, outcomeDenied}] != nil {
+			details = []string{"probably the denied connections"}
+		}
 		table.AddRowWithDetail(strings.Join(details, "; "), row.clientText(), row.destination, row.outcome.Name,
 			row.countText())
 	}
@@ -145,17 +155,17 @@ func (f Flow) Observation() Observation {
 	switch f.State {
 	case Denied, Audited:
 		o.Destination = cmp.Or(f.DeniedService, f.deniedAddress())
-		o.Outcome = Outcome{Name: f.State, Severity: Failure, Unit: "packet"}
+		o.Outcome = outcomeDenied
 		o.Count = int(f.Packets)
 		o.Detail = f.describeDenial()
 		if f.State == Audited {
-			o.Outcome.Severity = Warning
+			o.Outcome = outcomeAudited
 		}
 	case Ended:
 		o.Outcome = Outcome{Name: Ended, Severity: Failure}
 		o.Detail = "minato ended them " + f.EndReason.Description()
 	case "syn sent", "cookie wait": // the first state of TCP, and of SCTP
-		o.Outcome = Outcome{Name: "no reply", Severity: Failure}
+		o.Outcome = outcomeNoReply
 		if f.Backend.IsValid() {
 			o.Detail = backend + " has not answered"
 		}

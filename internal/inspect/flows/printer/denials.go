@@ -59,7 +59,9 @@ func (p *printer) printDenials(event string, denials []netpol.Denial, missed []s
 	for i := 0; i < len(denials) && p.writeErr == nil; i++ {
 		f := flows.FromDenial(denials[i], p.PolicyMode)
 		f.Event = event
-		f.ClientWorkload = p.Workloads[f.Client.Addr()]
+		if p.PodNames[f.Client.Addr()] == f.ClientPod { // otherwise, another pod has the denied pod's IP by now
+			f.ClientWorkload = p.Workloads[f.Client.Addr()]
+		}
 		f.DeniedService = ports.Lookup(denials[i])
 		p.writeErr = p.out.WriteFlow(f)
 	}

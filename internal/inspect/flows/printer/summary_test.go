@@ -78,12 +78,16 @@ func printShop(t *testing.T, q controlsocket.Query) string {
 		connection(model.TCP, cart2, web, "10.244.2.5:8080", "time wait"),
 		connection(model.UDP, cart2, "10.96.0.21:53", "10.244.2.5:53", nfnl.StateUnreplied),
 		connection(model.TCP, guest, web, webA, nfnl.StateSYNSent),
+		connection(model.TCP, cart2, web, webA, nfnl.StateSYNSent),
 		ended,
 	}}
 	for i := range 200 {
 		node.entries = append(node.entries,
 			connection(model.TCP, fmt.Sprint("192.0.2.", i%50), "172.30.0.200:80", webA, nfnl.StateEstablished))
 	}
+
+	ofDeletedPod := denial(guest, webA, model.TCP, "default/web-a") // its IP has been reused
+	ofDeletedPod.FromPod = "shop/gone"
 
 	var out strings.Builder
 	err = Print(t.Context(), &out, Config{
@@ -98,6 +102,7 @@ func printShop(t *testing.T, q controlsocket.Query) string {
 				denial(cart2, "10.244.2.5:8080", model.TCP, "default/web-b"),
 				denial(cart2, "10.96.0.10:53", model.UDP, ""),
 				denial(cart2, guest+":22", model.TCP, "visit/guest"),
+				ofDeletedPod,
 			}, nil
 		},
 	})
@@ -114,9 +119,13 @@ shop/cart      default/web:80                denied     6 packets
   egress denied by NetworkPolicy shop/deny
 shop/cart      default/web:80                ended      1
   minato ended them because the backend's node is dead
+shop/cart      default/web:80                no reply   1
+  probably the denied connections
 shop/cart      kube-system/kube-dns:53/udp   denied     3 packets
   egress denied by NetworkPolicy shop/deny
 shop/cart      visit/guest:22 (pod)          denied     3 packets
+  egress denied by NetworkPolicy shop/deny
+shop/gone      default/web:80                denied     3 packets
   egress denied by NetworkPolicy shop/deny
 visit/guest    default/web:80                no reply   1
   default/web-a has not answered
@@ -147,7 +156,7 @@ func TestANamespaceLimitsTheSummary(t *testing.T) {
 }
 
 func TestPipesJSONAndVerboseListSingleConnections(t *testing.T) {
-	const flowCount = 209
+	const flowCount = 211
 	for name, c := range map[string]struct {
 		query controlsocket.Query
 		lines int
