@@ -49,8 +49,13 @@ func stoppedMessage(inst instance.Instance) string {
 	if _, hasConfig, err := inst.LoadConfig(); err == nil && !hasConfig {
 		return missingInstanceMessage(inst)
 	}
+
+	flags := nameFlag(inst)
+	if inst.StateDir != instance.DefaultStateDir(inst.Name) { // a reboot forgets it
+		flags += " --state-dir " + inst.StateDir
+	}
 	return fmt.Sprintf("instance %s stopped, and its state is kept; start it again with `sudo minato up%s`",
-		inst.Name, nameFlag(inst))
+		inst.Name, flags)
 }
 
 func missingInstanceMessage(inst instance.Instance) string {

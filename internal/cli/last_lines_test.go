@@ -30,7 +30,8 @@ func TestDownEndsWithHowToStartAgain(t *testing.T) {
 	if err := inst.SaveConfig(instance.Config{}); err != nil {
 		t.Fatal(err)
 	}
-	if got := stoppedMessage(inst); !strings.HasSuffix(got, "start it again with `sudo minato up --name lab`") {
+	want := "start it again with `sudo minato up --name lab --state-dir " + inst.StateDir + "`"
+	if got := stoppedMessage(inst); !strings.HasSuffix(got, want) {
 		t.Errorf("with state: %s", got)
 	}
 }

@@ -74,10 +74,13 @@ func New(name, stateDir string) (Instance, error) {
 	case err == nil:
 		i.StateDir = string(lastDir)
 	default:
-		i.StateDir = filepath.Join("/var/lib/minato", name)
+		i.StateDir = DefaultStateDir(name)
 	}
 	return i, nil
 }
+
+// DefaultStateDir returns the state directory of an instance that was started without --state-dir.
+func DefaultStateDir(name string) string { return filepath.Join("/var/lib/minato", name) }
 
 const (
 	stateDirRecordFile  = "state-dir"            // in RunDir; contains the path of StateDir
