@@ -1,6 +1,7 @@
 package client
 
 import (
+	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -104,7 +105,8 @@ func parseShowArgs(args []string) (view, selector string) {
 // it chooses the node itself, and names it.
 func showInstanceView(c *cobra.Command, client *controlsocket.Client, view string, q controlsocket.Query) error {
 	var nodes []controlsocket.Node
-	if view == "connections" && q.Node == "" {
+	nodeGiven := q.Node != ""
+	if view == "connections" && !nodeGiven {
 		var err error
 		nodes, err = client.Nodes(c.Context())
 		if err != nil {
@@ -118,6 +120,9 @@ func showInstanceView(c *cobra.Command, client *controlsocket.Client, view strin
 	}
 
 	err := copyResponse(c.Context(), client, "/show/"+url.PathEscape(view), q.ShowParams(), c.OutOrStdout())
+	if _, ok := q.SelectedNamespace(); ok && !nodeGiven && errors.Is(err, controlsocket.ErrNotFound) {
+		return errors.New("the running minato is too old to show one namespace; upgrade it, name a Service, or leave out -n")
+	}
 	if err == nil && len(nodes) > 1 {
 		fmt.Fprintf(c.ErrOrStderr(), "minato: these are only the connections of %s; choose another node with --node\n",
 			q.Node)

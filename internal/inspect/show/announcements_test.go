@@ -32,10 +32,10 @@ func TestAnnouncementsShowNodesPeersAndSessions(t *testing.T) {
 	if err != nil || v.WriteText(&text) != nil {
 		t.Fatal(err)
 	}
-	if d := cmp.Diff(`ADDRESS        NODE    POOL   SERVICES        EXCLUDED NODES
+	if d := cmp.Diff(`ADDRESS        NODE    POOL   SERVICES        OTHER NODES
 172.30.0.211   node1   both   default/other   node2: node not Ready
 
-ADDRESS        ADVERTISED BY BGP   POOL     SERVICES        EXCLUDED NODES
+ADDRESS        ADVERTISED BY BGP   POOL     SERVICES        OTHER NODES
 172.30.0.210   node1 to tor        routed   default/web     node2: node condition NetworkUnavailable
 172.30.0.211   node1 to tor        both     default/other   node2: node condition NetworkUnavailable
 

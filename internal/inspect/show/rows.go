@@ -27,7 +27,8 @@ type Service struct {
 	AffinitySeconds       int          `json:"affinitySeconds,omitempty"`
 	Warnings              []string     `json:"warnings,omitempty"`
 
-	isNodeLocal bool // each node serves it locally, without endpoints
+	isNodeLocal   bool   // each node serves it locally, without endpoints
+	externalAddrs string // the column EXTERNAL-IP
 }
 
 // Port is a port of a Service.
@@ -173,6 +174,7 @@ func serviceRows(s *model.Snapshot, nodeLocal map[model.ServiceName]bool) []Serv
 			InternalTrafficPolicy: svc.InternalTrafficPolicy.String(),
 			ExternalTrafficPolicy: svc.ExternalTrafficPolicy.String(),
 			isNodeLocal:           nodeLocal[svc.Name],
+			externalAddrs:         formatExternalAddrs(svc),
 		}
 
 		for _, p := range svc.Ports {

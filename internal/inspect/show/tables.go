@@ -24,7 +24,7 @@ func joinOrNone(items []string) string { return cmp.Or(strings.Join(items, ","),
 func printServices(w io.Writer, rows []Service, width int) error {
 	table := layout.Table{
 		Width:        width,
-		Header:       []string{"SERVICE", "TYPE", "CLUSTER-IP", "PORT(S)", "READY"},
+		Header:       []string{"SERVICE", "TYPE", "CLUSTER-IP", "EXTERNAL-IP", "PORT(S)", "READY"},
 		DetailHeader: "DETAIL",
 	}
 	for _, r := range rows {
@@ -51,9 +51,31 @@ func printServices(w io.Writer, rows []Service, width int) error {
 			details = append([]string{nodeLocalDetail}, details...)
 			ready = "-"
 		}
-		table.AddRowWithDetail(strings.Join(details, "; "), r.Service, r.Type, clusterIP, joinOrNone(ports), ready)
+		table.AddRowWithDetail(strings.Join(details, "; "),
+			r.Service, r.Type, clusterIP, r.externalAddrs, joinOrNone(ports), ready)
 	}
 	return table.Print(w)
+}
+
+// formatExternalAddrs lists the addresses of a Service outside the cluster, as kubectl does.
+func formatExternalAddrs(svc *model.Service) string {
+	addrs := slices.Clone(svc.LoadBalancerHosts)
+	for _, f := range svc.Frontends {
+		addr := f.Addr.Addr().String()
+		if (f.Kind == model.LoadBalancer || f.Kind == model.ExternalIP) && !slices.Contains(addrs, addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+	for _, addr := range model.Strings(svc.LoadBalancerAddrs) { // an address in the mode Proxy has no frontend
+		if !slices.Contains(addrs, addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+
+	if len(addrs) == 0 && svc.Type == model.TypeLoadBalancer {
+		return "<pending>"
+	}
+	return joinOrNone(addrs)
 }
 
 // countReady returns the ready and the total number of endpoints, as in "2/3". A pod counts once, even if it has
@@ -71,7 +93,7 @@ func countReady(backends []Backend) string {
 	return fmt.Sprintf("%d/%d", len(ready), len(all))
 }
 
-const nodeLocalDetail = "each node answers itself, without endpoints"
+const nodeLocalDetail = "minato serves it on each node, without endpoints"
 
 func printFrontends(w io.Writer, rows []Frontend, width int) error {
 	table := layout.Table{

@@ -38,8 +38,8 @@ func printView(t *testing.T, w show.World, view string, only model.ServiceName, 
 func TestATerminalGetsTables(t *testing.T) {
 	for view, want := range map[string]string{
 		"services": `
-SERVICE       TYPE           CLUSTER-IP   PORT(S)   READY
-default/web   LoadBalancer   10.96.0.10   80/TCP    1/1
+SERVICE       TYPE           CLUSTER-IP   EXTERNAL-IP    PORT(S)   READY
+default/web   LoadBalancer   10.96.0.10   172.30.0.210   80/TCP    1/1
 `,
 		"frontends": `
 SERVICE       TYPE           ADDRESS               ACTION    ENDPOINTS
@@ -111,7 +111,7 @@ func TestAServiceThatTheNodeAnswersIsNotRejected(t *testing.T) {
 			t.Errorf("%+v:\n%s%s", l, text, rows)
 		}
 	}
-	if text, _ := printView(t, w, "services", dns.Name, terminal); !strings.Contains(text, "each node answers itself") {
+	if text, _ := printView(t, w, "services", dns.Name, terminal); !strings.Contains(text, "serves it on each node") {
 		t.Errorf("services:\n%s", text)
 	}
 }

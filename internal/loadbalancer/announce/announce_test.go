@@ -301,7 +301,7 @@ func TestAnnouncersAreThoseOfMetalLB(t *testing.T) {
 func TestText(t *testing.T) {
 	p := announce.New(snapshot(pools(), []*model.Node{node("a"), node("b", unready)}, balancer("web", vip, "a"),
 		balancer("db", addr("203.0.113.1"), "a")))
-	want := `ADDRESS       NODE     POOL   SERVICES      EXCLUDED NODES
+	want := `ADDRESS       NODE     POOL   SERVICES      OTHER NODES
 192.0.2.200   a        near   default/web   b: node not Ready
 203.0.113.1   <none>   -      default/db    any node: no pool has this address
 `

@@ -23,7 +23,7 @@ func WriteText(w io.Writer, list []*Announcement) error {
 
 	// If there are no announcements at all, print just the header of the LAN table.
 	if len(onLAN) > 0 || len(overBGP) == 0 {
-		fmt.Fprintln(table, "ADDRESS\tNODE\tPOOL\tSERVICES\tEXCLUDED NODES")
+		fmt.Fprintln(table, "ADDRESS\tNODE\tPOOL\tSERVICES\tOTHER NODES")
 	}
 	for _, a := range onLAN {
 		node := cmp.Or(a.Node, "<none>")
@@ -42,7 +42,7 @@ func WriteText(w io.Writer, list []*Announcement) error {
 	}
 
 	if len(overBGP) > 0 {
-		fmt.Fprintln(table, "ADDRESS\tADVERTISED BY BGP\tPOOL\tSERVICES\tEXCLUDED NODES")
+		fmt.Fprintln(table, "ADDRESS\tADVERTISED BY BGP\tPOOL\tSERVICES\tOTHER NODES")
 	}
 	for _, a := range overBGP {
 		advertisers, skipped := a.BGPAdvertisers()

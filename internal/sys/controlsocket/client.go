@@ -177,7 +177,19 @@ func (c *Client) do(ctx context.Context, method, path string, q url.Values, body
 	case res.StatusCode != http.StatusOK:
 		defer res.Body.Close()
 		text, _ := io.ReadAll(io.LimitReader(res.Body, 64<<10))
-		return nil, errors.New(strings.TrimSpace(string(text)))
+		return nil, responseError{status: res.StatusCode, text: strings.TrimSpace(string(text))}
 	}
 	return res, nil
+}
+
+// responseError is an error that the instance has sent. With status 404, it matches ErrNotFound.
+type responseError struct {
+	status int
+	text   string
+}
+
+func (e responseError) Error() string { return e.text }
+
+func (e responseError) Is(target error) bool {
+	return target == ErrNotFound && e.status == http.StatusNotFound
 }

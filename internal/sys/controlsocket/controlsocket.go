@@ -53,12 +53,15 @@ type Query struct {
 
 // SelectNamespace makes a query of show select all Services of a namespace. It uses the selector, because older
 // releases then answer with an error. They would ignore Namespace, and show all Services.
-func (q *Query) SelectNamespace(namespace string) { q.Selector = namespace + "/" }
+func (q *Query) SelectNamespace(namespace string) {
+	q.Namespace = namespace
+	q.Selector = namespace + "/"
+}
 
-// SelectedNamespace returns the argument of SelectNamespace, if that was called.
+// SelectedNamespace returns the argument of SelectNamespace, if that was called. A selector such as "shop/" alone is
+// just a Service whose name is missing.
 func (q Query) SelectedNamespace() (namespace string, ok bool) {
-	namespace, name, hasSlash := strings.Cut(q.Selector, "/")
-	return namespace, hasSlash && namespace != "" && name == ""
+	return q.Namespace, q.Namespace != "" && q.Selector == q.Namespace+"/"
 }
 
 // ShowParams returns the parameters of a request for a view of show.

@@ -29,10 +29,7 @@ type tableRow struct {
 	detail string
 }
 
-// AddRow adds a row with one cell for each column of the header.
-func (t *Table) AddRow(cells ...string) { t.AddRowWithDetail("", cells...) }
-
-// AddRowWithDetail is like AddRow, and also fills in the detail column.
+// AddRowWithDetail adds a row with one cell for each column of the header. detail may be empty.
 func (t *Table) AddRowWithDetail(detail string, cells ...string) {
 	row := tableRow{detail: escapeCell(detail)}
 	for _, cell := range cells {

@@ -13,7 +13,7 @@ func printTable(t *testing.T, width int, name, detail string) string {
 	t.Helper()
 	table := layout.Table{Width: width, Header: []string{"NAME", "COUNT"}, DetailHeader: "DETAIL"}
 	table.AddRowWithDetail(detail, name, "7")
-	table.AddRow("web", "12")
+	table.AddRowWithDetail("", "web", "12")
 
 	var out strings.Builder
 	if err := table.Print(&out); err != nil {
