@@ -40,7 +40,7 @@ func TestAGatewayIsExplainedAndShown(t *testing.T) {
 			code int
 			want string
 		}{
-			{"gateway/edge=http://shop.example.com/old/a --from lan", 0, "(302) to https://new.example.com/old/a"},
+			{"gateway/edge=http://shop.example.com/old/a --from lan", 0, "to https://new.example.com/old/a with status 302"},
 			{"httproute/shop --from lan --probe", 0, "302"},
 			{"gateway/edge=http://shop.example.com/new --from lan --probe", 3, "no rule for host shop.example.com"},
 			{"gateway/edge=http://stray.example.com --from lan", 3, "HTTPRoute default/stray: no listener fits"},

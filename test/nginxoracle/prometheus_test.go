@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"minato/internal/sys/testenv"
 	"minato/test/prometheus"
 )
 
@@ -15,6 +16,7 @@ import (
 // returns the values of a query, and none while Prometheus is not ready.
 func startPrometheus(t *testing.T, minato *side) (query func(string) []string) {
 	t.Helper()
+	testenv.SkipUnlessSelected(t, "ci") // it downloads Prometheus
 	l, err := minato.ns.Listen(t.Context(), "tcp4", "127.0.0.1:10249")
 	check(t, err)
 	metrics := &http.Server{Handler: minato.metricsHandler()}

@@ -13,7 +13,6 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
-	"minato/internal/sys/testenv"
 )
 
 // Server is a running Prometheus.
@@ -24,7 +23,6 @@ type Server struct {
 // Start runs Prometheus with a configuration in a network namespace, until the test ends.
 func Start(t *testing.T, ns netns.NS, config string) *Server {
 	t.Helper()
-	testenv.SkipUnlessSelected(t, "ci") // it downloads Prometheus
 	file, err := Download(t.Context())
 	if err != nil {
 		t.Fatal(err)

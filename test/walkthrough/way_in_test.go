@@ -127,7 +127,7 @@ func TestAServiceGetsALocalPortThroughTheAPI(t *testing.T) {
 			t.Errorf("a connection has failed while a node was added: %v%s", err, web.Expect(t, netTime, `\n$`))
 		}
 	}
-	wantText(t, (<-added).Output(), "is added")
+	wantText(t, (<-added).Output(), "added node3")
 
 	// The administrator gets the instance's own answers.
 	wantText(t, run(l.admin, "flows shop/web").Output(), "on-node1")
