@@ -278,12 +278,7 @@ type linkCounter struct {
 	currentLinks      map[linkKey]*link
 	openHandshakes    map[handshakeKey]bool
 	missedConnections bool
-	linksByBackend    map[backendPort]linkKey // nil until the first denial
-}
-
-type backendPort struct {
-	addr     netip.AddrPort
-	protocol string
+	backendPorts      flows.ServicePorts // nil until the first denial
 }
 
 // countFlow adds a connection to the counters of its link, and creates the link if there is room.
@@ -350,22 +345,12 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 // is looked up by its backend.
 func (c *linkCounter) denialTarget(f flows.Flow) linkKey {
 	index := c.clients()
-	if c.linksByBackend == nil {
-		c.linksByBackend = map[backendPort]linkKey{}
-		for s := range index.snapshot.Services() {
-			for _, p := range s.Ports {
-				for b := range s.Backends(p.Name, p.Protocol) {
-					backend := backendPort{b.Addr, p.Protocol.String()}
-					if _, taken := c.linksByBackend[backend]; !taken {
-						c.linksByBackend[backend] = linkKey{to: serviceRef(s.Name), port: p.Port, protocol: backend.protocol}
-					}
-				}
-			}
-		}
+	if c.backendPorts == nil {
+		c.backendPorts = flows.NewBackendPorts(index.snapshot)
 	}
 
-	if key, ok := c.linksByBackend[backendPort{f.Backend, f.Protocol}]; ok {
-		return key
+	if port, ok := c.backendPorts.Lookup(f); ok {
+		return linkKey{to: serviceRef(port.Service), port: port.Port, protocol: f.Protocol}
 	}
 
 	target := index.clientAt(f.Backend.Addr(), f.BackendPod)

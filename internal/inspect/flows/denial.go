@@ -60,38 +60,68 @@ func (f Flow) describeDenial() string {
 	return fmt.Sprintf("%s %s by %s", f.Direction, verb, deniedBy)
 }
 
-// ServicePorts finds the Service of a denial, which has only the address after DNAT.
-type ServicePorts map[frontendKey]string
+// ServicePorts finds the Service of a denial, which has only the address after DNAT. An address of several Services
+// counts for the first one.
+type ServicePorts map[protocolAddr]ServicePort
+
+type protocolAddr struct {
+	addr     netip.AddrPort
+	protocol string
+}
+
+// ServicePort is one port of a Service.
+type ServicePort struct {
+	Service model.ServiceName
+	Port    uint16
+}
+
+// NewBackendPorts indexes the backends of all Services.
+func NewBackendPorts(s *model.Snapshot) ServicePorts {
+	ports := ServicePorts{}
+	for svc := range s.Services() {
+		ports.addBackends(svc)
+	}
+	return ports
+}
 
 // NewServicePorts indexes the backends and frontends of all Services, or just of the Service named by only if that is
-// set. A backend of several Services counts for the first one.
+// set.
 func NewServicePorts(s *model.Snapshot, only model.ServiceName) ServicePorts {
 	ports := ServicePorts{}
-	add := func(key frontendKey, svc *model.Service, port uint16) {
-		if ports[key] == "" {
-			ports[key] = formatDestination(svc.Name.String(), port, key.protocol.String())
-		}
-	}
-
 	for svc := range s.Services() {
 		if only != (model.ServiceName{}) && svc.Name != only {
 			continue
 		}
-		for _, p := range svc.Ports {
-			for b := range svc.Backends(p.Name, p.Protocol) {
-				add(frontendKey{b.Addr, p.Protocol}, svc, p.Port)
-			}
-		}
+
+		ports.addBackends(svc)
 		// Without DNAT, as for the DNS server of `minato up`, a denial has the frontend's address.
 		for _, f := range svc.Frontends {
-			add(frontendKey{f.Addr, f.Protocol}, svc, f.Addr.Port())
+			ports.add(f.Addr, f.Protocol, ServicePort{Service: svc.Name, Port: f.Addr.Port()})
 		}
 	}
 	return ports
 }
 
-// Lookup returns the Service and port of a denial, such as "shop/web:80", or "" if it has none.
-func (p ServicePorts) Lookup(d netpol.Denial) string { return p[frontendKey{d.To, d.Protocol}] }
+func (p ServicePorts) addBackends(svc *model.Service) {
+	for _, port := range svc.Ports {
+		for b := range svc.Backends(port.Name, port.Protocol) {
+			p.add(b.Addr, port.Protocol, ServicePort{Service: svc.Name, Port: port.Port})
+		}
+	}
+}
+
+func (p ServicePorts) add(addr netip.AddrPort, protocol model.Protocol, port ServicePort) {
+	key := protocolAddr{addr: addr, protocol: protocol.String()}
+	if _, taken := p[key]; !taken {
+		p[key] = port
+	}
+}
+
+// Lookup returns the Service and port to which a denied flow was sent.
+func (p ServicePorts) Lookup(denied Flow) (port ServicePort, ok bool) {
+	port, ok = p[protocolAddr{addr: denied.Backend, protocol: denied.Protocol}]
+	return port, ok
+}
 
 // DenialAffectsService reports whether the destination of a denial is a backend or a ClusterIP of the Service.
 func DenialAffectsService(d netpol.Denial, s *model.Service) bool {

@@ -62,8 +62,8 @@ type Flow struct {
 	Connection model.Connection `json:"-"` // for asking the node when it will close the connection
 
 	// These are used only by the Summary.
-	ClientWorkload string `json:"-"` // namespace/name, if the client's pod is known
-	DeniedService  string `json:"-"` // for a denial, the result of ServicePorts.Lookup
+	ClientWorkload string      `json:"-"` // namespace/name, if the client's pod is known
+	DeniedPort     ServicePort `json:"-"` // for a denial, the result of ServicePorts.Lookup
 
 	// These are set if NetworkPolicies deny the connection; see FromDenial.
 	Direction string   `json:"direction,omitempty"`

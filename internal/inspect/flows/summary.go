@@ -154,7 +154,7 @@ func (f Flow) Observation() Observation {
 	backend := cmp.Or(f.BackendPod, formatPeer(f.Backend, ""))
 	switch f.State {
 	case Denied, Audited:
-		o.Destination = cmp.Or(f.DeniedService, f.deniedAddress())
+		o.Destination = f.deniedDestination()
 		o.Outcome = outcomeDenied
 		o.Count = int(f.Packets)
 		o.Detail = f.describeDenial()
@@ -176,8 +176,11 @@ func (f Flow) Observation() Observation {
 	return o
 }
 
-// deniedAddress names the destination of a denial that belongs to no Service.
-func (f Flow) deniedAddress() string {
+// deniedDestination names the destination of a denial: its Service, or else its pod or address.
+func (f Flow) deniedDestination() string {
+	if f.DeniedPort != (ServicePort{}) {
+		return formatDestination(f.DeniedPort.Service.String(), f.DeniedPort.Port, f.Protocol)
+	}
 	if f.BackendPod != "" {
 		return formatDestination(f.BackendPod, f.Backend.Port(), f.Protocol) + " (pod)"
 	}

@@ -62,7 +62,7 @@ func (p *printer) printDenials(event string, denials []netpol.Denial, missed []s
 		if p.PodNames[f.Client.Addr()] == f.ClientPod { // otherwise, another pod has the denied pod's IP by now
 			f.ClientWorkload = p.Workloads[f.Client.Addr()]
 		}
-		f.DeniedService = ports.Lookup(denials[i])
+		f.DeniedPort, _ = ports.Lookup(f)
 		p.writeErr = p.out.WriteFlow(f)
 	}
 	for i := 0; i < len(missed) && p.writeErr == nil; i++ {
