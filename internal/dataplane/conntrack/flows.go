@@ -32,8 +32,8 @@ func frontendDestinations(svc *model.Service, f model.Frontend, node *model.Node
 	return destinations
 }
 
-// deleteMatchingFlows deletes each flow to one of the destinations for which isStale returns true. It returns the
-// number of such flows. See findFlows for the other arguments.
+// deleteMatchingFlows looks at the flows to the destinations, and deletes those that isStale selects. It returns their
+// number. See findFlows for the other arguments.
 func deleteMatchingFlows[V any](c *Cleaner, table Table, destinations map[destination]V,
 	hasFrontend func(nftables.Key) bool, isStale func(V, nfnl.Flow) bool) (int, error) {
 	var stale []nfnl.Flow
