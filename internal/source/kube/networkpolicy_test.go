@@ -13,6 +13,7 @@ import (
 func TestANetworkPolicyThatTheAPIWouldRefuseIsAnError(t *testing.T) {
 	for spec, want := range map[string]string{
 		"policyTypes: [ingress]": `"ingress"`,
+
 		"podSelector: {matchExpressions: [{key: a, operator: Has}]}": `"Has"`,
 		"ingress: [{from: [{}]}]":                                    "either an ipBlock or selectors",
 		"egress: [{to: [{ipBlock: {cidr: 10.0.0.1}}]}]":              "10.0.0.1",
