@@ -31,3 +31,13 @@ const (
 	CauseMisdirected ResponseCause = "misdirected" // the request needs a new connection (status 421)
 	CauseClientGone  ResponseCause = "client_gone" // the client disconnected before the response
 )
+
+// IsFailure reports whether the cause is a failure of the route. An unknown cause, from a newer release, is not.
+func (c ResponseCause) IsFailure() bool {
+	switch c {
+	case CauseNoEndpoint, CauseRefused, CauseUnreachable, CauseTLS, CauseTimeout, CauseReset, CauseInvalidResponse,
+		CauseBackendError, CauseInvalidRoute, CauseAuthError, CauseLoop, CauseOverloaded:
+		return true
+	}
+	return false
+}
