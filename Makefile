@@ -178,7 +178,7 @@ images: ## make the test images from Debian packages
 	go run ./test/images
 
 ##@ Test on other systems and releases
-.PHONY: test-cluster test-vm test-packages test-apps test-installs test-upgrade cross
+.PHONY: test-cluster test-vm test-packages test-apps test-shop test-installs test-upgrade cross
 
 test-cluster: build ## test minato on clusters of kubeadm (needs micromamba); RUN=regex chooses tests; HOLD=1 keeps each cluster until Ctrl+C; RELEASE=bin/release
 	@scripts/setup cluster
@@ -199,6 +199,11 @@ test-packages: $(if $(RELEASE),,build client) ## as root: install from the .deb,
 test-apps: build ## as root: use git, rclone, skopeo, psql and other programs of Debian 13 through Ingresses and a Gateway; RUN=regex
 	@scripts/setup image
 	MINATO_BIN=$(CURDIR)/$(BIN) go test -vet=off -count=1 -v -timeout 30m -run '$(or $(RUN),.)' ./test/apps
+
+test-shop: build ## as root: plant twelve faults in a shop, and check that the dashboard names each (30 minutes); RUN=regex, HOLD=1, FLAGS=-healthy=1m
+	@scripts/setup cluster
+	MINATO_BIN=$(CURDIR)/$(BIN) go test -vet=off -count=1 -v -timeout $(if $(HOLD),0,90m) -run 'TestShop/$(RUN)' ./test/shop \
+		-args $(if $(HOLD),-hold) $(FLAGS)
 
 test-installs: build ## build MetalLB and other systems from source, install them on `minato up` and use them (20 minutes)
 	cd test/installs && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) \

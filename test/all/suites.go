@@ -57,6 +57,7 @@ func suites(top string) ([]suite, error) {
 		{"Debian systems, Docker and Podman in QEMU",
 			released(tests("test-vm", guests, "TestHome/arm64", "TestREADME/arm64"))},
 		{"real applications behind Ingresses and a Gateway", targets("test-apps")},
+		{"the dashboard, with twelve faults in a shop", targets("test-shop")},
 		{"other projects' charts", targets("test-installs")},
 		{"random changes, kills and power cuts",
 			append(targets("stress", "stress-connections"), tests("stress-instance", stresses)...)},
