@@ -8,6 +8,9 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"minato/internal/model"
+	"minato/internal/model/observed"
 )
 
 var (
@@ -68,14 +71,16 @@ func TestAlertsPanelsAndTheManualKnowEveryResponseCause(t *testing.T) {
 		return string(text)
 	}
 
-	// The first block of constants has the failures.
 	definitions, manual := read("internal/model/responsecause.go"), read("docs/reference/ingress/monitoring.md")
-	endOfFailures := strings.Index(definitions, "\n)\n")
 	var failures []string
-	for _, m := range regexp.MustCompile(`ResponseCause = "(\w+)"`).FindAllStringSubmatchIndex(definitions, -1) {
-		cause := definitions[m[2]:m[3]]
-		if m[0] < endOfFailures {
+	for _, m := range regexp.MustCompile(`ResponseCause = "(\w+)"`).FindAllStringSubmatch(definitions, -1) {
+		cause := m[1]
+		isFailure := model.ResponseCause(cause).IsFailure()
+		if isFailure {
 			failures = append(failures, cause)
+		}
+		if d := observed.Diagnose(model.ResponseCause(cause)); d.Cause == cause || (d.Fix != "") != isFailure {
+			t.Errorf("%s needs a description, and a fix only if it is a failure: %+v", cause, d)
 		}
 		if !strings.Contains(manual, "`"+cause+"`") {
 			t.Errorf("the manual lacks the cause %s", cause)

@@ -2,8 +2,10 @@ package proxy
 
 import (
 	"context"
+	"time"
 
 	"minato/internal/model"
+	"minato/internal/model/observed"
 	"minato/internal/proxy/filter"
 	"minato/internal/proxy/upstream"
 	"minato/internal/route"
@@ -17,6 +19,11 @@ func (s *Server) Plan() *route.Plan { return s.routes.Load().Plan }
 
 // BackendConns returns the open connections to backends.
 func (s *Server) BackendConns() *upstream.BackendConns { return &s.chain.Resolver.Dialer.Conns }
+
+// RecentRequests counts the recent requests by route, backend and cause. incomplete is true if some were left out.
+func (s *Server) RecentRequests() (requests []observed.Requests, incomplete bool) {
+	return s.chain.Metrics.RecentRequests(time.Now())
+}
 
 // Withdraw stops sending requests to the routes and backends that are missing from next. It adds no new ones.
 func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {

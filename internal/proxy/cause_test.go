@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -100,6 +101,18 @@ func TestEachFailureKeepsItsCauseInTheLogAndTheMetrics(t *testing.T) {
 			t.Errorf("%s: counted %q, want %q", c.name, counted[c.name], want)
 		}
 	}
+
+	// The views get the backend too, unless the proxy has answered before it chose one. An error page hides neither.
+	answeredEarly := strings.Fields("invalid_route auth_error too_large denied configured")
+	var want []string
+	for _, c := range cases {
+		backend := c.name + ":80"
+		if slices.Contains(answeredEarly, c.cause) {
+			backend = ":0"
+		}
+		want = append(want, fmt.Sprintf("Ingress %s %s %s 1", c.name, backend, c.cause))
+	}
+	expectTallies(t, s.Server, want...)
 }
 
 func loggedOutcome(t *testing.T, line string) (status int, cause string) {

@@ -60,6 +60,7 @@ func (p *Pool) planExternalName(svc *model.Service, protocol model.Protocol) {
 	if port := findServicePort(svc, name, protocol); port != nil {
 		target, _ := strconv.ParseUint(port.TargetPort, 10, 16) // 0 for a named port
 		number = cmp.Or(uint16(target), port.Port)
+		p.ServicePort = port.Port
 	}
 
 	host := strings.ToLower(svc.ExternalName)

@@ -14,12 +14,13 @@ import (
 
 // Pool holds the backends behind one port of a Service. It is immutable.
 type Pool struct {
-	Name     table.PoolName
-	Backends []*model.Backend // the backends for new requests, sorted by address
-	External ExternalAddr     // used instead of Backends for an ExternalName Service or a proxy_pass host
-	Excluded []model.ExcludedBackend
-	Verdict  model.Verdict  // whether traffic is forwarded to the backends or refused
-	Problem  *model.Finding // why there are no backends, if the cause is configuration rather than pods
+	Name        table.PoolName
+	Backends    []*model.Backend // the backends for new requests, sorted by address
+	External    ExternalAddr     // used instead of Backends for an ExternalName Service or a proxy_pass host
+	Excluded    []model.ExcludedBackend
+	Verdict     model.Verdict  // whether traffic is forwarded to the backends or refused
+	ServicePort uint16         // the number of the port that Name refers to; 0 if the Service has no such port
+	Problem     *model.Finding // why there are no backends, if the cause is configuration rather than pods
 
 	canaryProblem *model.Finding // like Problem, but says that requests go to the main Ingress instead
 }
@@ -98,6 +99,7 @@ func planPoolForProtocol(name table.PoolName, protocol model.Protocol, s *model.
 		return pool
 	}
 
+	pool.ServicePort = port.Port
 	pool.selectBackends(svc, port, s.Node)
 	return pool
 }

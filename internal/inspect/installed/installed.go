@@ -18,8 +18,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -32,11 +34,12 @@ import (
 	"minato/internal/source/kube"
 )
 
-// Cluster is a client for a cluster in which minato may be installed. It does not cache the list of pods, and is safe
-// for concurrent use.
+// Cluster is a client for a cluster in which minato may be installed. It is safe for concurrent use.
 type Cluster struct {
 	// Timeout is how long a pod may take to respond. Commands that dump a node's kernel state wait four times as long.
 	Timeout time.Duration
+	// ObserveTimeout replaces Timeout in Observe, which is called every few seconds.
+	ObserveTimeout time.Duration
 	// ReadOverview reports which workloads serve each component, including third-party ones. If it is nil, only minato's
 	// pods are checked.
 	ReadOverview func(context.Context, kubernetes.Interface) (report.Overview, error)
@@ -45,7 +48,8 @@ type Cluster struct {
 	api                   kubernetes.Interface
 	agentNamespace        string
 	podTransport          *http.Transport
-	execDeniedByNamespace sync.Map // the error if pods/exec is forbidden there; cleared by findPods
+	execDeniedByNamespace sync.Map                // the error if pods/exec is forbidden there; cleared by findPods
+	observedPods          atomic.Pointer[podList] // the last list of Observe; all other methods list the pods anew
 }
 
 // Open returns the Cluster for a kubeconfig and context; empty values select kubectl's defaults. namespace is the
@@ -67,10 +71,16 @@ func New(cfg *rest.Config, namespace string) (*Cluster, error) {
 		return nil, err
 	}
 
-	c := &Cluster{Timeout: 15 * time.Second, restConfig: cfg, api: api, agentNamespace: namespace}
+	c := &Cluster{
+		Timeout:        15 * time.Second,
+		ObserveTimeout: 2 * time.Second,
+		restConfig:     cfg,
+		api:            api,
+		agentNamespace: namespace,
+	}
 	c.podTransport = &http.Transport{
 		DialContext:     c.dialPod,
-		MaxIdleConns:    maxParallelRequests,
+		MaxIdleConns:    maxIdleConnections,
 		IdleConnTimeout: 30 * time.Second,
 	}
 	return c, nil
@@ -110,9 +120,10 @@ type Pod struct {
 	Terminating      bool   `json:"terminating,omitempty"`
 	NotRunningReason string `json:"notRunning,omitempty"` // such as ImagePullBackOff; empty if running
 
-	createdAt   time.Time
-	hostNetwork bool
-	servesDNS   bool // selected by the kube-dns Service
+	createdAt        time.Time
+	hostNetwork      bool
+	servesDNS        bool   // selected by the kube-dns Service
+	templateRevision string // identifies the pod template of a DaemonSet; empty for other pods
 }
 
 func (p Pod) String() string { return "pod " + p.Namespace + "/" + p.Name }
@@ -224,6 +235,7 @@ func convertPod(pod *corev1.Pod) (Pod, bool) {
 		createdAt:        pod.CreationTimestamp.Time,
 		hostNetwork:      pod.Spec.HostNetwork,
 		servesDNS:        pod.Labels[model.DNSLabel] == model.DNSLabelValue,
+		templateRevision: pod.Labels[appsv1.ControllerRevisionHashLabelKey],
 	}
 
 	// Replace "Pending" with a more specific reason: first from the scheduler, then from the container's state.

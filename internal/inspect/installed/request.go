@@ -21,6 +21,10 @@ import (
 // process on the node.
 const maxParallelRequests = 64
 
+// maxIdleConnections limits how many connections to pods are kept for later requests. In a cluster with more pods,
+// every poll of the dashboard starts a new process in each.
+const maxIdleConnections = 512
+
 // longTimeout is the timeout for slow operations, such as listing pods or dumping kernel state.
 func (c *Cluster) longTimeout() time.Duration { return 4 * c.Timeout }
 

@@ -35,6 +35,7 @@ func (w world) open(namespace string) *Cluster {
 		w.t.Fatal(err)
 	}
 	c.Timeout = 5 * time.Minute
+	c.ObserveTimeout = c.Timeout
 	w.t.Cleanup(c.Close)
 	return c
 }

@@ -47,6 +47,23 @@ func Diagnose(cause model.ResponseCause) Diagnosis {
 		return Diagnosis{"the backend leads back to the proxy", "point the route at the application's Service"}
 	case model.CauseOverloaded:
 		return Diagnosis{"the proxy lacks memory or file descriptors", "raise the proxy's limits, or add replicas"}
+
+	case model.CauseConfigured:
+		return Diagnosis{Cause: "the rule responds itself, for example with a redirect"}
+	case model.CauseNoRoute:
+		return Diagnosis{Cause: "no rule matches the host and path"}
+	case model.CauseDenied:
+		return Diagnosis{Cause: "access control rejects the client"}
+	case model.CauseLimited:
+		return Diagnosis{Cause: "the client exceeds a rate or connection limit"}
+	case model.CauseTooLarge:
+		return Diagnosis{Cause: "the request exceeds a size limit"}
+	case model.CauseBadRequest:
+		return Diagnosis{Cause: "the request is malformed, or its body stalls"}
+	case model.CauseMisdirected:
+		return Diagnosis{Cause: "the client must open a new connection for this host"}
+	case model.CauseClientGone:
+		return Diagnosis{Cause: "the client disconnects before the response"}
 	}
 	return Diagnosis{Cause: string(cause)}
 }

@@ -99,8 +99,12 @@ func serveErrorPage(x *exchange) {
 	x.pool = pool
 	x.errorPageStatus = x.response.Status
 
+	originalCause := x.cause
 	x.prepareErrorPageRequest()
 	forwardToBackend(x)
+	if x.cause != originalCause { // the original response was an ordinary one, and only the default backend has failed
+		x.attributeTo(x.rule.ErrorPool, pool)
+	}
 
 	x.response.CloseConn = closeConn
 	// Keep WWW-Authenticate, because a browser does not prompt for a password without it.

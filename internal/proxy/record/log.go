@@ -23,6 +23,8 @@ type Request struct {
 	Cause                    model.ResponseCause // empty for an ordinary response of a backend
 	BytesReceived, BytesSent int64               // body bytes only
 	Backend                  netip.AddrPort      // the last backend tried; zero if there was none
+	Service                  model.ServiceName   // the backend's Service; zero if no backend was chosen
+	ServicePort              uint16              // 0 if it is unknown
 	Retries                  int                 // attempts after the first
 }
 

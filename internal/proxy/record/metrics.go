@@ -1,7 +1,9 @@
-// Package record produces the proxy's request metrics and access log.
+// Package record produces the proxy's request metrics, its access log, and the tallies of recent requests.
 package record
 
 import (
+	"maps"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -67,11 +69,13 @@ type Metrics struct {
 	sourceExists func(model.ObjectRef) bool
 	ingresses    seriesGroup[model.IngressName]
 	routes       seriesGroup[model.ObjectRef]
+	unrouted     tallies   // requests that match no rule, at the ports of Ingresses and Gateways alike
+	epoch        time.Time // the origin of the times in tallies
 }
 
 // NewMetrics returns Metrics that keep series only for the Ingresses and routes that exist.
 func NewMetrics(exists func(model.ObjectRef) bool) *Metrics {
-	m := &Metrics{sourceExists: exists}
+	m := &Metrics{sourceExists: exists, epoch: time.Now()}
 	m.Classes.sourceExists = exists
 	m.ingresses.bySource = map[model.IngressName]*series{}
 	m.routes.bySource = map[model.ObjectRef]*series{}
@@ -95,6 +99,9 @@ type series struct {
 	durationBuckets                   [len(durationBounds) + 1]atomic.Uint64
 	durationSumNanos                  atomic.Int64
 	bytesReceived, bytesSent, retries atomic.Uint64
+
+	source model.ObjectRef
+	recent tallies // for the views only; never exported as metrics
 }
 
 // durationBounds are the upper bounds of prometheus.DefBuckets, in seconds.
@@ -115,12 +122,18 @@ func (g *seriesGroup[K]) seriesFor(key K, source *model.ObjectRef, exists func(m
 
 	s = g.bySource[key]
 	if s == nil {
-		s = new(series)
+		s = &series{source: *source}
 		if source.Name == "" || exists(*source) {
 			g.bySource[key] = s
 		}
 	}
 	return s
+}
+
+func (g *seriesGroup[K]) allSeries() []*series {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	return slices.Collect(maps.Values(g.bySource))
 }
 
 func (g *seriesGroup[K]) forget(key K) {
@@ -177,12 +190,23 @@ func (m *Metrics) ActiveRequests() int64 {
 // EndRequest counts a request that has ended.
 func (m *Metrics) EndRequest(r *Request) {
 	if r.Gateway.Name != "" {
-		m.routes.seriesFor(r.Source, &r.Source, m.sourceExists).observe(r)
+		m.count(r, m.routes.seriesFor(r.Source, &r.Source, m.sourceExists))
 		m.routes.activeRequests.Add(-1)
 	} else {
-		m.ingresses.seriesFor(r.Source.ObjectName, &r.Source, m.sourceExists).observe(r)
+		m.count(r, m.ingresses.seriesFor(r.Source.ObjectName, &r.Source, m.sourceExists))
 		m.ingresses.activeRequests.Add(-1)
 	}
+}
+
+// count adds a request to the metrics and tallies of its Ingress or route.
+func (m *Metrics) count(r *Request, s *series) {
+	s.observe(r)
+
+	recent := &s.recent
+	if r.Source.Name == "" {
+		recent = &m.unrouted
+	}
+	recent.add(r, r.StartTime.Sub(m.epoch)+r.Duration)
 }
 
 func (s *series) observe(r *Request) {

@@ -63,11 +63,12 @@ func (ps Pools) Close() {
 	}
 }
 
-// Pool holds the live endpoints of one route.Pool, and persists across plan updates. Ready and HasEndpoint may be
-// called on a nil Pool.
+// Pool holds the live endpoints of one route.Pool, and persists across plan updates. Ready, HasEndpoint and
+// ServicePort may be called on a nil Pool.
 type Pool struct {
 	Upstream        model.Upstream
 	service         model.ServiceName // zero if the backends do not belong to a Service
+	servicePort     atomic.Uint32
 	dialer          *Dialer
 	server          Server // set only for pools from Resolver.ServerPool
 	endpoints       atomic.Pointer[[]*Endpoint]
@@ -102,6 +103,14 @@ func (p *Pool) DisplayName() string {
 	return "Service " + p.service.String()
 }
 
+// ServicePort returns the number of the Service's port, or 0 if there is no such Service or port.
+func (p *Pool) ServicePort() uint16 {
+	if p == nil {
+		return 0
+	}
+	return uint16(p.servicePort.Load())
+}
+
 // Ready reports whether the pool has a backend, or a DNS name that may resolve to one.
 func (p *Pool) Ready() bool {
 	if p == nil {
@@ -133,6 +142,8 @@ func (p *Pool) applyPlan(planned *route.Pool) {
 	// A nil plan closes the pool. Remember its backends for the requests that have already matched its route.
 	if planned == nil {
 		p.planBeforeClose.Store(p.planned)
+	} else {
+		p.servicePort.Store(uint32(planned.ServicePort))
 	}
 	p.planned = planned
 

@@ -4,6 +4,7 @@ package control
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
@@ -17,6 +18,7 @@ import (
 	"minato/internal/inspect/report"
 	"minato/internal/inspect/show"
 	"minato/internal/model"
+	"minato/internal/model/observed"
 	"minato/internal/run/fleet"
 	"minato/internal/run/instance"
 	"minato/internal/run/policies"
@@ -51,6 +53,7 @@ func NewBackend(cfg Config) controlsocket.Backend {
 		Show:         c.handleShow,
 		Diff:         c.handleDiff,
 		Flows:        c.handleFlows,
+		Observed:     c.handleObserved,
 		Check:        c.handleCheck,
 		Probe:        c.handleProbe,
 		Explain:      c.handleExplain,
@@ -111,6 +114,24 @@ func (c control) handleDiff(ctx context.Context, q controlsocket.Query, w io.Wri
 		exit = 1
 	}
 	return exit, report.WriteDifferences(w, q.Output, differences)
+}
+
+// observe returns what the HTTP proxies and DNS servers of all nodes have recently seen.
+func (c control) observe(ctx context.Context) (observed.Reports, error) {
+	var result observed.Reports
+	for _, n := range c.Fleet.Nodes {
+		result.Reports = append(result.Reports, n.Services.Observe())
+	}
+	return result, ctx.Err()
+}
+
+// handleObserved writes the nodes' reports as a JSON array.
+func (c control) handleObserved(ctx context.Context, w io.Writer) error {
+	result, err := c.observe(ctx)
+	if err != nil {
+		return err
+	}
+	return json.NewEncoder(w).Encode(result.Reports)
 }
 
 // handleFlows prints the connections to Services. Client pod names are looked up once, when the request starts.

@@ -19,6 +19,7 @@ import (
 	"minato/internal/inspect/report"
 	"minato/internal/inspect/show"
 	"minato/internal/model"
+	"minato/internal/model/observed"
 	"minato/internal/node"
 	"minato/internal/source/kube"
 	"minato/internal/sys/controlsocket"
@@ -64,11 +65,12 @@ func Start(log *slog.Logger) *Server {
 
 	serving.Go(func() {
 		b := controlsocket.Backend{
-			Status:  s.handleStatus,
-			Show:    s.handleShow,
-			Diff:    s.handleDiff,
-			Flows:   s.handleFlows,
-			Inspect: s.handleInspect,
+			Status:   s.handleStatus,
+			Show:     s.handleShow,
+			Diff:     s.handleDiff,
+			Flows:    s.handleFlows,
+			Observed: s.handleObserved,
+			Inspect:  s.handleInspect,
 		}
 		for first := true; ; first = false {
 			if err := controlsocket.ServeInContainer(ctx, b); err != nil && first {
@@ -122,6 +124,15 @@ func (s *Server) handleDiff(ctx context.Context, _ controlsocket.Query, w io.Wri
 		return 0, err
 	}
 	return 0, json.NewEncoder(w).Encode(differences)
+}
+
+// handleObserved writes an observed.Report, which is empty while the process does not serve.
+func (s *Server) handleObserved(_ context.Context, w io.Writer) error {
+	var r observed.Report
+	if p := s.process.Load(); p.Node != nil {
+		r = p.Node.Observe()
+	}
+	return json.NewEncoder(w).Encode(r)
 }
 
 // handleFlows writes the flows as JSON, one per line. The CLI adds the names of client pods, because agents have no

@@ -21,7 +21,7 @@ func containerSocket() *net.UnixAddr {
 }
 
 // ServeInContainer serves the control socket to processes of the same user in this container, until ctx is canceled. It
-// uses only the Backend's Status, Show, Diff, Flows and Inspect.
+// uses only the Backend's Status, Show, Diff, Flows, Observed and Inspect.
 func ServeInContainer(ctx context.Context, b Backend) error {
 	l, err := net.ListenUnix("unix", containerSocket())
 	if err != nil {

@@ -93,6 +93,8 @@ type Backend struct {
 	Diff       func(ctx context.Context, q Query, w io.Writer) (exit int, err error)
 	Flows      func(ctx context.Context, q Query, w io.Writer) error
 	Explain    func(ctx context.Context, dest string, q Query, w io.Writer) (exit int, err error)
+	// Observed writes the recent HTTP requests and failed DNS names as JSON. They are as private as Flows. It may be nil.
+	Observed func(ctx context.Context, w io.Writer) error
 	// Check lists the broken Services and Ingresses in Query.Namespace, or in all namespaces if that is empty.
 	Check       func(ctx context.Context, q Query, w io.Writer) (exit int, err error)
 	ServiceURLs func(ctx context.Context, namespace, name string) (urls []string, err error)
@@ -157,6 +159,9 @@ func serveRoutes(ctx context.Context, l net.Listener, routes http.Handler) error
 	return nil
 }
 
+// ObservedPath is the path of Backend.Observed. Older releases respond to it with ErrNotFound.
+const ObservedPath = "/observed"
+
 // commonReadOnlyRoutes returns the read-only routes that both an instance and an agent pod serve.
 func (b Backend) commonReadOnlyRoutes() *http.ServeMux {
 	mux := http.NewServeMux()
@@ -176,6 +181,12 @@ func (b Backend) commonReadOnlyRoutes() *http.ServeMux {
 	mux.HandleFunc("GET /flows", streamingHandler(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return 0, b.Flows(r.Context(), q, w)
 	}))
+
+	if b.Observed != nil {
+		mux.HandleFunc("GET "+ObservedPath, bufferedHandler(func(r *http.Request, _ Query, w io.Writer) (int, error) {
+			return 0, b.Observed(r.Context(), w)
+		}))
+	}
 
 	if b.Inspect != nil {
 		mux.HandleFunc("GET /inspect/{what}", bufferedHandler(func(r *http.Request, _ Query, w io.Writer) (int, error) {

@@ -1,0 +1,147 @@
+package installed
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+
+	"minato/internal/inspect/report"
+	"minato/internal/model/observed"
+	"minato/internal/sys/controlsocket"
+	"minato/test/podapi"
+)
+
+var dnsAgent = report.Pod{Version: "v2", EnabledComponents: []string{"proxy", "dns"}, Serving: true}
+
+// observing is a pod that has seen r. Its list of flows is empty.
+func observing(status report.Pod, r observed.Report) podapi.Process {
+	text, _ := json.Marshal(r)
+	return reporting(status, map[string]string{
+		controlsocket.ObservedPath: string(text),
+		"/flows":                   `{"event":"end of list"}`,
+	})
+}
+
+// withoutObserved is a pod of release c9e19091, which lists these flows.
+func withoutObserved(status report.Pod, flows string) podapi.Process {
+	text, _ := json.Marshal(status)
+	bodies := map[string]string{"/status": string(text), "/flows": flows + `{"event":"end of list"}`}
+	return func(_ []string, in io.Reader, out, _ io.Writer) int {
+		fmt.Fprint(out, controlsocket.PipeGreeting)
+		for requests := bufio.NewReader(in); ; {
+			r, err := http.ReadRequest(requests)
+			if err != nil {
+				return 0
+			}
+
+			code, body := "200 OK", bodies[r.URL.Path]
+			if body == "" {
+				code, body = "404 Not Found", "404 page not found"
+			}
+			fmt.Fprintf(out, "HTTP/1.1 %s\r\nContent-Length: %d\r\n\r\n%s", code, len(body), body)
+		}
+	}
+}
+
+// silent is a pod on a dead node.
+func silent(_ []string, in io.Reader, _, _ io.Writer) int {
+	io.Copy(io.Discard, in)
+	return 0
+}
+
+// daemon adds an agent that belongs to a revision of the DaemonSet.
+func (w world) daemon(revision, node string, run podapi.Process) {
+	pod := podapi.Pod(WorkloadAgent, "minato-system", "agent-"+node, node)
+	pod.Labels[appsv1.ControllerRevisionHashLabelKey] = revision
+	w.Add(pod, run)
+}
+
+func (w world) expectObserved(c *Cluster, wantReporters, wantUnwatched string) {
+	w.t.Helper()
+	result, err := c.Observe(w.t.Context())
+	if err != nil {
+		w.t.Fatal(err)
+	}
+
+	var reporters []string
+	for _, r := range result.Reports {
+		reporters = append(reporters, r.Reporter+"@"+r.Node)
+	}
+	slices.Sort(reporters)
+	expectText(w.t, strings.Join(reporters, " "), wantReporters)
+	expectText(w.t, strings.Join(result.Unwatched, "\n"), wantUnwatched)
+}
+
+func TestObserveAsksEveryPodThatServesDNSOrHTTP(t *testing.T) {
+	w := newWorld(t)
+	if _, err := w.open("").Observe(t.Context()); !errors.Is(err, ErrNotInstalled) {
+		t.Errorf("without pods: %v", err)
+	}
+
+	w.daemon("new", "node1", observing(dnsAgent, observed.Report{ServesDNS: true}))
+	w.daemon("new", "node2", crashing)
+	w.daemon("new", "node3", observing(dnsAgent, observed.Report{})) // waits to take over
+	w.daemon("old", "node4", withoutObserved(dnsAgent, ""))
+	w.daemon("older", "node5", released)
+	w.daemon("old-proxy", "node6", withoutObserved(proxy, ""))
+	w.Add(podapi.Pod(WorkloadDNS, "kube-system", "dns", "node1"), observing(report.Pod{}, observed.Report{ServesDNS: true}))
+	w.Add(podapi.Pod(WorkloadIngress, "minato-system", "ingress", "node2"),
+		observing(report.Pod{}, observed.Report{ServesHTTP: true}))
+	w.Add(podapi.Pod(WorkloadController, "minato-system", "controller", "node1"), crashing)
+
+	w.expectObserved(w.open(""), "kube-system/dns@node1 minato-system/agent-node1@node1 minato-system/ingress@node2",
+		"pod minato-system/agent-node2: no socket\n"+
+			"pod minato-system/agent-node4, pod minato-system/agent-node5: "+errTooOldToObserve.Error())
+}
+
+func TestObserveOnlySamplesAgentsThatServeNeither(t *testing.T) {
+	w := newWorld(t)
+	w.daemon("a", "dead", silent)
+	for i := range 200 {
+		w.daemon("a", fmt.Sprint("node", i), reporting(proxy, nil))
+	}
+
+	c := w.open("")
+	c.ObserveTimeout = 24 * time.Hour // the test hangs if Observe waits for the dead node
+	w.expectObserved(c, "", "")
+	if n := w.Execs(); n > 6 { // each connection tries WebSockets first
+		t.Errorf("%d requests for pods/exec", n)
+	}
+}
+
+func TestObserveIsNotMisledByAnAgentWithoutAnAddress(t *testing.T) {
+	w := newWorld(t)
+	w.daemon("a", "node1", observing(proxy, observed.Report{}))
+	w.daemon("a", "node2", observing(dnsAgent, observed.Report{ServesDNS: true}))
+	w.expectObserved(w.open(""), "minato-system/agent-node2@node2", "")
+}
+
+func TestObserveGivesUpOnADeadNode(t *testing.T) {
+	w := newWorld(t)
+	w.Add(podapi.Pod(WorkloadDNS, "kube-system", "dns", "node1"), silent)
+	c := w.open("")
+	c.ObserveTimeout = time.Millisecond
+	w.expectObserved(c, "", "pod kube-system/dns: no answer within 1ms")
+}
+
+func TestReportsNeedThePermissionsOfFlows(t *testing.T) {
+	w := newWorld(t)
+	w.agent("node1", observing(dnsAgent, observed.Report{ServesDNS: true}))
+	w.Deny("pods/exec minato-system")
+
+	const reason = "this account lacks the permission `create pods/exec` in namespace minato-system"
+	w.expectObserved(w.open(""), "", "pod minato-system/agent-node1: "+reason)
+	err := w.open("").Flows(t.Context(), controlsocket.Query{Output: controlsocket.OutputJSON}, io.Discard, nil)
+	if !strings.Contains(fmt.Sprint(err), reason) {
+		t.Errorf("flows: %v", err)
+	}
+}
