@@ -18,6 +18,7 @@ type Answer struct {
 
 	Rcode     uint8
 	Truncated bool
+	Miss      Miss // the form of the name, if Rcode is RcodeNXDomain
 
 	Answers, Authority, Extra uint16 // number of records in each section
 }
@@ -35,7 +36,7 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 		// Extra domains have no records of their own, so look the name up in the cluster domain.
 		var clusterName Name
 		if !clusterName.setFromLabelsAndDomain(name, depth, v.tree.zone.domain) {
-			return v.appendNXDomain(msg, apexOffset)
+			return v.appendNXDomain(msg, apexOffset, MissOther)
 		}
 		name = &clusterName
 	}
@@ -52,6 +53,11 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 	entry := v.findName(name)
 	addedUnderscores := false
 	if entry == nil && reverseEntry == nil {
+		miss := classifyMiss(name, depth)
+		if miss == MissService { // the names of all Services are stored
+			return v.appendNXDomain(msg, apexOffset, miss)
+		}
+
 		// The name is not stored. It may still be a pod name, an SRV name without underscores, or the apex of a zone.
 		if pod, ok := v.lookupPodAddr(name, depth); ok {
 			return v.appendPodAddr(msg, pod, qtype, apexOffset)
@@ -62,7 +68,7 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 			if v.mayBeUnsyncedPod(name, depth) {
 				return msg, Answer{Rcode: RcodeServFail}
 			}
-			return v.appendNXDomain(msg, apexOffset)
+			return v.appendNXDomain(msg, apexOffset, miss)
 		}
 		addedUnderscores = entry != nil
 	}
@@ -361,11 +367,11 @@ func (v View) appendCNAMEChain(
 
 // appendNXDomain answers that the name does not exist. Until the initial sync has finished that is not certain, so it
 // answers SERVFAIL instead.
-func (v View) appendNXDomain(msg []byte, apex int) ([]byte, Answer) {
+func (v View) appendNXDomain(msg []byte, apex int, miss Miss) ([]byte, Answer) {
 	if !v.tree.isSynced {
 		return msg, Answer{Rcode: RcodeServFail}
 	}
-	return v.appendSOA(msg, apex), Answer{Rcode: RcodeNXDomain, Authority: 1}
+	return v.appendSOA(msg, apex), Answer{Rcode: RcodeNXDomain, Miss: miss, Authority: 1}
 }
 
 func (v View) appendNoData(msg []byte, apex int) ([]byte, Answer) {
@@ -441,59 +447,4 @@ func appendRotatedAddrs(msg []byte, set *rrset, room int, rotation uint32) ([]by
 
 	truncated := count < int(set.answerCount) || !set.hasAllRecords
 	return msg, Answer{Answers: uint16(count), Truncated: truncated}
-}
-
-// TruncateRecords cuts body, which holds n records, after the last whole record that fits into room bytes. It returns
-// the shortened body and the number of records in it.
-func TruncateRecords(body []byte, n, room int) (fit []byte, records int) {
-	end := 0
-	for records < n {
-		next := NextRecordOffset(body, end)
-		if next < 0 || next > room {
-			break
-		}
-		end = next
-		records++
-	}
-	return body[:end], records
-}
-
-// NextRecordOffset returns the offset just past the record that starts at offset, or -1 if that record is incomplete.
-func NextRecordOffset(b []byte, offset int) int {
-	const fixedLen = 10 // type, class, TTL and data length
-
-	// Skip the owner name. It ends in a zero byte, or in a two-byte compression pointer that starts with 0xC0 or more.
-	for offset < len(b) && b[offset] != 0 && b[offset] < 0xC0 {
-		offset += 1 + int(b[offset])
-	}
-	if offset >= len(b) {
-		return -1
-	}
-	if b[offset] >= 0xC0 {
-		offset++
-	}
-	offset++
-
-	if offset+fixedLen > len(b) {
-		return -1
-	}
-	dataLen := int(binary.BigEndian.Uint16(b[offset+8:])) // the last two bytes of the fixed part
-	offset += fixedLen + dataLen
-	if offset > len(b) {
-		return -1
-	}
-	return offset
-}
-
-// TTLOffset returns the offset of the TTL field in the record that starts at offset. The caller must first check with
-// NextRecordOffset that the record is complete.
-func TTLOffset(b []byte, offset int) int {
-	// Skip the owner name. It ends in a zero byte, or in a two-byte compression pointer that starts with 0xC0 or more.
-	for b[offset] != 0 && b[offset] < 0xC0 {
-		offset += 1 + int(b[offset])
-	}
-	if b[offset] >= 0xC0 {
-		offset++
-	}
-	return offset + 1 + typeClassLen
 }

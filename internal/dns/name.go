@@ -64,6 +64,17 @@ func (n *Name) Wire() []byte { return n.wire[:n.length] }
 // String returns the name as text, with its final dot.
 func (n *Name) String() string { return formatName(string(n.Wire())) }
 
+// LabelCount returns the number of labels, not counting the root.
+func (n *Name) LabelCount() int { return n.labelCount }
+
+// HasLabel reports whether the i-th label from the left exists and equals text.
+func (n *Name) HasLabel(i int, text string) bool {
+	return i < n.labelCount && string(n.label(i)) == text
+}
+
+// Initial returns the length and the first byte of the first label. It is a very cheap hash of that label.
+func (n *Name) Initial() (length, first byte) { return n.wire[0], n.wire[1] }
+
 // suffixFrom returns the name in wire format without its first i labels.
 func (n *Name) suffixFrom(i int) []byte { return n.wire[n.labelOffsets[i]:n.length] }
 

@@ -164,6 +164,13 @@ func (t *Table) Ready() (ok bool, reason string) {
 // Revision returns the revision of the last published snapshot.
 func (t *Table) Revision() uint64 { return t.tree.Load().revision }
 
+// Snapshot returns the last published snapshot. It waits for a running update, so queries must not call it.
+func (t *Table) Snapshot() *model.Snapshot {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.base
+}
+
 // Withdraw removes the records that are no longer in next. It does nothing if next is not complete.
 //
 // A name whose records all change keeps the old ones until Publish, because clients would otherwise cache that the name

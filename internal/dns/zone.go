@@ -16,6 +16,8 @@
 //	recovery.go  recovers the table after a panic
 //	name.go      parses and formats names
 //	answer.go    answers a query
+//	wire.go      walks the records of a message
+//	miss.go      classifies names that do not exist, and finds similar Services
 //	domains.go   answers in extra domains, from the records of the cluster domain
 //	resolve.go   resolves names for callers in this process
 //	text.go      prints all records

@@ -130,6 +130,10 @@ func (r *responder) answerFromCluster(lookup *directive.ClusterLookup, out, requ
 		return nil, false
 	}
 
+	if answer.Miss != dns.MissOther {
+		r.server.failedNames.RecordMiss(view, answer.Miss, &r.pluginQuery, r.receivedAt)
+	}
+
 	r.metricsZone = clusterZone
 	r.counters.countQuery(clusterZone, q)
 	switch {
@@ -148,6 +152,9 @@ func (r *responder) answerFromCluster(lookup *directive.ClusterLookup, out, requ
 func (r *responder) answerExternal(action directive.Action, out, request []byte) []byte {
 	r.counters.countQuery(externalZone, &r.query)
 	r.query.shuffleAddrs = r.block.ShufflesAddrs()
+	if r.server.failedNames.MayConcern(&r.query.name) {
+		r.observeSearchStep()
+	}
 
 	switch action := action.(type) {
 	case *directive.Route:
@@ -161,6 +168,12 @@ func (r *responder) answerExternal(action directive.Action, out, request []byte)
 		return r.finishWithoutRecords(out, noFlags, action.Rcode)
 	}
 	return r.finishWithoutRecords(out, r.recursionFlag(), r.block.FallbackRcode())
+}
+
+// observeSearchStep arranges for the table of failed names to see the reply. The query may continue a search that began
+// with a missing Service.
+func (r *responder) observeSearchStep() {
+	r.observers = append(r.observers, r.server.recordSearchStep)
 }
 
 // answerFromPlugin completes the reply with the records that a plugin such as hosts or template has produced.

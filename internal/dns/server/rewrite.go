@@ -15,6 +15,10 @@ import (
 func (r *responder) answerRewritten(
 	rewrite *directive.QueryRewrite, chain []directive.CompiledStep, out, request []byte,
 ) []byte {
+	if r.server.failedNames.MayConcern(&r.query.name) {
+		r.observeSearchStep()
+	}
+
 	// Encode the rewritten name. It derives from the client's name and may contain escapes, which dns.ParseName does not
 	// support. Also decode the original question, which the reply must repeat.
 	name := make([]byte, 255)

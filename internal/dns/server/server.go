@@ -45,9 +45,11 @@ import (
 
 	"minato/internal/dns"
 	"minato/internal/dns/directive"
+	"minato/internal/dns/failednames"
 	"minato/internal/dns/forward"
 	"minato/internal/dns/listen"
 	"minato/internal/model"
+	"minato/internal/model/observed"
 	"minato/internal/sys/graceful"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/netns"
@@ -94,6 +96,8 @@ type Server struct {
 
 	settings                               atomic.Pointer[directive.Blocks]
 	forwarder                              *forward.Forwarder
+	failedNames                            failednames.Table
+	recordSearchStep                       directive.Observer // a field, so that a query need not allocate it
 	failureLogSampler, rejectionLogSampler logSampler
 	innerServers                           innerServers
 	refusedQueries                         atomic.Uint64 // queries from clients that are not allowed
@@ -119,6 +123,12 @@ func New(cfg Config) (*Server, error) {
 	}
 
 	s := &Server{cfg: cfg, log: cfg.Log}
+	s.recordSearchStep = func(_ *slog.Logger, q *directive.Query, reply []byte) {
+		if len(reply) > 0 {
+			s.failedNames.RecordReply(q, replyRcode(reply), replyHasAnswers(reply), time.Now())
+		}
+	}
+
 	var listenAddrs []netip.AddrPort
 	for _, a := range cfg.Addrs {
 		listenAddrs = append(listenAddrs, netip.AddrPortFrom(a, cfg.Port))
@@ -181,6 +191,14 @@ func (s *Server) Configure(settings directive.Settings) error {
 
 // Directives returns the active settings in compiled form.
 func (s *Server) Directives() *directive.Blocks { return s.settings.Load() }
+
+// FailedNames returns the recent lookups of Services that do not exist. incomplete is true if a limit was reached.
+//
+// One query for SERVICE.NAMESPACE.svc.DOMAIN is not enough for an entry, because the client's search may still succeed.
+// An entry appears at once if the search ends with a failed query for "SERVICE."; package failednames has all rules.
+func (s *Server) FailedNames() (names []observed.FailedName, incomplete bool) {
+	return s.failedNames.Report(s.cfg.Table.Snapshot(), time.Now())
+}
 
 // isClientAllowed reports whether the server answers queries from a client address.
 func (s *Server) isClientAllowed(client netip.Addr) bool {

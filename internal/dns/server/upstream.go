@@ -164,3 +164,8 @@ func isConclusiveRcode(rcode int) bool {
 
 // replyRcode returns the response code in the header of a reply.
 func replyRcode(reply []byte) int { return int(reply[flagsOffset+1] & rcodeMask) }
+
+// replyHasAnswers reports whether a reply has records in its answer section.
+func replyHasAnswers(reply []byte) bool {
+	return binary.BigEndian.Uint16(reply[answerCountOffset:]) > 0
+}

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/net/publicsuffix"
-
 	"minato/internal/model"
 )
 
@@ -100,20 +98,4 @@ func HiddenNamespaceError(namespace string) error {
 	return InvalidQueryf(
 		"this account may not list the services and endpointslices in namespace %s, where the connection "+
 			"goes; use an account that may", namespace)
-}
-
-// IsLocalName reports whether a name lies in a domain that people use for their own networks.
-func IsLocalName(name string) bool {
-	return slices.Contains(localDomains, name[strings.LastIndexByte(name, '.')+1:])
-}
-
-var localDomains = []string{
-	"lan", "local", "localdomain", "localhost", "home", "homelab", "lab", "internal", "intranet",
-	"corp", "private", "arpa", "test", "example", "invalid", "consul", "docker",
-}
-
-// IsTopLevelDomain reports whether a label is a top-level domain, on the internet or in local networks.
-func IsTopLevelDomain(label string) bool {
-	_, known := publicsuffix.PublicSuffix(label)
-	return known || IsLocalName(label)
 }

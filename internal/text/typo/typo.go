@@ -23,6 +23,16 @@ func ContainsWords(name, short string) bool {
 	return !slices.ContainsFunc(strings.Split(short, "-"), func(word string) bool { return !slices.Contains(words, word) })
 }
 
+// Abbreviates reports whether name starts with short, or has a dash-separated word that does. For example, "cart"
+// abbreviates "cartservice" and "shop-cartservice". Up to three letters start too many words by chance, so they only
+// abbreviate a word that continues with "service".
+func Abbreviates(short, name string) bool {
+	if len(short) <= 3 {
+		short += "service"
+	}
+	return strings.HasPrefix(name, short) || strings.Contains(name, "-"+short)
+}
+
 func abs(n int) int { return max(n, -n) }
 
 // editDistance returns the number of insertions, deletions, substitutions and swaps of adjacent letters that turn a

@@ -26,3 +26,18 @@ func TestANameExtendsThoseWhoseWordsItHas(t *testing.T) {
 		}
 	}
 }
+
+func TestAbbreviates(t *testing.T) {
+	for _, c := range []struct {
+		short, name string
+		want        bool
+	}{
+		{"productcatalog", "productcatalogservice", true}, {"productcatalog", "boutique-productcatalogservice", true},
+		{"boutique-productcatalog", "boutique-productcatalogservice", true}, {"ad", "shop-adservice", true},
+		{"ad", "admin", false}, {"catalog", "productcatalog", false}, {"cartservice", "cart", false},
+	} {
+		if Abbreviates(c.short, c.name) != c.want {
+			t.Errorf("%q and %q: want %t", c.short, c.name, c.want)
+		}
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
 	"minato/internal/model"
+	"minato/internal/text/tld"
 	"minato/internal/text/typo"
 )
 
@@ -352,7 +353,7 @@ func (l *lookup) isExternalName(name string) bool {
 	}
 
 	lastLabel := name[i+1:]
-	return !l.Snapshot.HasNamespace(lastLabel) && (strings.Count(name, ".") > 1 || explain.IsTopLevelDomain(lastLabel))
+	return !l.Snapshot.HasNamespace(lastLabel) && (strings.Count(name, ".") > 1 || tld.IsKnown(lastLabel))
 }
 
 // ingressAddr returns the address of the Ingress proxy if some Ingress has a rule for host, and the zero Addr

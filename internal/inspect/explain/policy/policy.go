@@ -13,6 +13,7 @@ import (
 	"minato/internal/inspect/explain/cause"
 	"minato/internal/model"
 	"minato/internal/model/netpol"
+	"minato/internal/text/tld"
 )
 
 // policyCheck applies NetworkPolicies to a finished trace.
@@ -186,7 +187,7 @@ func (p *policyCheck) checkExternalName(client flowPeer, lookup *explain.Lookup)
 	if lookup.ExternalName == lookup.Name { // for a CNAME, it is unclear which name a toFQDNs rule must match
 		to.DNSName = lookup.Name
 	}
-	if !explain.IsLocalName(lookup.ExternalName) {
+	if !tld.IsLocalName(lookup.ExternalName) {
 		to.AssumedRange = netpol.Public
 	}
 	if p.port == 0 {
