@@ -8,5 +8,10 @@ func (n *Node) Observe() observed.Report {
 	if r.ServesHTTP {
 		r.Requests, r.IsIncomplete = n.ingress.RecentRequests()
 	}
+	if r.ServesDNS {
+		names, incomplete := n.cfg.DNS.server.FailedNames()
+		r.FailedNames = names
+		r.IsIncomplete = r.IsIncomplete || incomplete
+	}
 	return r
 }
