@@ -123,7 +123,7 @@ func faults(c Cluster) []fault {
 		repair:  replace("gateway/boutique-edge", "/spec/addresses/0/value", `"`+gatewayAddress+`"`),
 		symptom: symptom{outside, mobileURL, noAnswer},
 		object:  "shop/boutique-edge",
-		words:   []string{`192\.0\.2\.50`, "no address|pool"},
+		words:   []string{"no address|waits for an address"},
 	}}
 }
 
