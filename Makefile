@@ -132,7 +132,7 @@ check: $(CNI) $(CRDS) ## the inner loop: vet, static analysis, unit tests (<= 5 
 	go test -vet=off $$(scripts/without-race)
 	go test -vet=off -short $$(scripts/packages plain) $$(scripts/packages kernel | grep /internal/)
 
-lint: $(CNI) $(CRDS) ## static analysis of all modules: go vet, staticcheck, gofmt, go mod tidy, and lines of at most 120 characters
+lint: $(CNI) $(CRDS) ## static analysis of all modules: go vet, staticcheck, gofmt, go mod tidy, tsc, ESLint, and lines of at most 120 characters
 	@scripts/lint
 
 # govulncheck needs over 20 GB to follow the calls in the source, so it reads the programs, with their symbols.

@@ -162,6 +162,6 @@ func (c *cluster) openMap(t *testing.T) page {
 	server.Start()
 	t.Cleanup(server.Close)
 	p := page{world.BrowseIn(t, ns, server.URL), t}
-	p.has("#summary", "broken")
+	p.awaitVerdict()
 	return p
 }

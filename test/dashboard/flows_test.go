@@ -43,7 +43,7 @@ func browse(t *testing.T, w *world.World, flags ...string) (p page, url string) 
 	})
 	url = strings.TrimSpace(d.Output())
 	p = page{w.Browse(t, url, "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"), t}
-	p.has("#summary", "broken")
+	p.awaitVerdict()
 	return p, url
 }
 
@@ -57,7 +57,7 @@ func TestTheMapShowsTheRealConnectionsOfPods(t *testing.T) {
 	}
 	w.Kubectl(t, "wait", "--for=condition=Available", "--timeout=2m", "deployment", "--all")
 	p, _ := browse(t, w, "--name", w.Name, "--state-dir", w.StateDir)
-	p.has("#basis", "From flows")
+	p.watches("connections to Services")
 	for _, c := range []struct{ edge, outcome, verdict, text string }{
 		{"Deployment default/web>Service default/api", "passes", "delivered", "pod default/api-"},
 		{"Deployment default/web>Service default/db", "fails", "dropped", "only-api"},

@@ -68,9 +68,9 @@ func TestTheCommandShowsAnInstanceAndACluster(t *testing.T) {
 	}
 
 	own := open("--name", w.Name, "--state-dir", w.StateDir)
-	own.has("#broken .cause", "app=nobody")
-	own.has("#summary", "all applied")
-	own.is("#broken strong", "nobody shop · ClusterIP")
+	own.has("#problems .cause", "app=nobody")
+	own.is("#problems .subject", "Service shop/nobody")
+	own.is(".node > .thing > span", "all applied | all applied | all applied")
 	own.is(`.node .tiles [aria-label^="Ingress proxy"] strong`, "Ingress proxy | Ingress proxy | Ingress proxy")
 	own.press("node/node1")
 	own.press("ingress/shop/store/0")
@@ -88,18 +88,21 @@ func TestTheCommandShowsAnInstanceAndACluster(t *testing.T) {
 	}
 	other := open("--kubeconfig", viewer, "-n", "shop")
 	other.has("#summary", "2 Services")
-	other.has("#broken .cause", "app=nobody")
+	other.has("#problems .cause", "app=nobody")
 	other.press("service/shop/web")
 	other.has(`#way [data-role=backend]`, "shop/web-a")
 	other.Screenshot(t, "namespace")
 	w.Kubectl(t, "-n", "shop", "delete", "service", "nobody")
-	other.is("#broken li", "")
+	other.is("#summary strong", "No problems")
 
 	if r := w.Verb("down"); r.Err != nil {
 		t.Fatal(r.Output())
 	}
 	own.has("#outage", "The connection to minato is lost")
 	other.has("#outage", "API does not answer")
+	for _, p := range []page{own, other} {
+		p.is("#summary[data-outcome=passes]", "")
+	}
 	other.has("#services", "web")
 	other.Screenshot(t, "outage")
 	if r := w.Verb("up", "--detach", "--kubeconfig", w.UserKubeconfig()); r.Err != nil {
@@ -107,7 +110,7 @@ func TestTheCommandShowsAnInstanceAndACluster(t *testing.T) {
 	}
 	w.Kubectl(t, "-n", "shop", "create", "service", "clusterip", "later", "--tcp", "80")
 	for _, p := range []page{own, other} {
-		p.has("#broken", "later")
+		p.has("#problems", "later")
 		p.is("#outage", "")
 	}
 }

@@ -48,7 +48,8 @@ func (c *cluster) printFlows(_ context.Context, _ controlsocket.Query, w io.Writ
 const places = `[...document.querySelectorAll("#boxes .box")]
 	.map(b => b.dataset.id + "@" + b.offsetLeft + "," + b.offsetTop).join("|")`
 
-// tidy checks that the page is one screen high, that no boxes overlap, and that no edge runs behind a box.
+// tidy checks that the page is one screen high, that no boxes overlap, that names are whole, that each box is in the frame
+// of its namespace and no other, and that no edge runs behind a box.
 func (p page) tidy() {
 	p.t.Helper()
 	if faults := p.Eval(p.t, `(() => {
@@ -57,6 +58,17 @@ func (p page) tidy() {
 			y > b.offsetTop && y < b.offsetTop + b.offsetHeight);
 		if (document.documentElement.scrollHeight > innerHeight) faults.push("the page scrolls");
 		for (const b of boxes) if (under(b.offsetLeft + 9, b.offsetTop + 9).length !== 1) faults.push(b.dataset.id);
+		for (const b of boxes) {
+			const name = b.querySelector("strong"), room = b.getBoundingClientRect(), used = name.getBoundingClientRect();
+			if (name.scrollWidth > name.clientWidth || used.top < room.top || used.bottom > room.bottom) {
+				faults.push("the name of " + b.dataset.id);
+			}
+			const frames = [...document.querySelectorAll(".frame")].filter(f => b.offsetLeft > f.offsetLeft &&
+				b.offsetLeft < f.offsetLeft + f.offsetWidth && b.offsetTop > f.offsetTop && b.offsetTop < f.offsetTop + f.offsetHeight);
+			if (frames.map(f => f.textContent).join() !== (b.dataset.id.match(/ (.*)\//)?.[1] ?? "cluster")) {
+				faults.push("the frame of " + b.dataset.id);
+			}
+		}
 		for (const line of document.querySelectorAll("#edges .line")) for (let part = 0; part < 1; part += .05) {
 			const { x, y } = line.getPointAtLength(part * line.getTotalLength());
 			if (under(x, y).length) faults.push(line.parentElement.dataset.key);
@@ -65,6 +77,17 @@ func (p page) tidy() {
 	})()`); faults != "" {
 		p.t.Error("the map is untidy:", faults)
 	}
+}
+
+// visibleBoxes is JavaScript for the IDs of the boxes that are wholly in sight.
+const visibleBoxes = `[...document.querySelectorAll(".box")].filter(box => {
+	const b = box.getBoundingClientRect(), s = sheet.getBoundingClientRect();
+	return b.left >= s.left && b.right <= s.right && b.top >= s.top && b.bottom <= Math.min(s.bottom, innerHeight);
+}).map(box => box.dataset.id)`
+
+func (p page) sees(box string) {
+	p.t.Helper()
+	p.Until(p.t, fmt.Sprintf("%s.includes(%q)", visibleBoxes, box))
 }
 
 func TestTheMapOfFlows(t *testing.T) {
@@ -85,13 +108,29 @@ func TestTheMapOfFlows(t *testing.T) {
 	}
 	step("17 Services are on one screen", func(t *testing.T, p page) {
 		p.has("#summary", "17 Services")
-		p.has("#basis", "From flows")
+		p.watches("connections to Services")
 		p.tidy()
-		p.Until(t, `document.querySelectorAll(".box.service").length === 17 && sheet.scrollHeight === sheet.clientHeight`)
+		p.Until(t, visibleBoxes+`.filter(id => id.startsWith("Service ")).length === 17`)
 		p.fits("map")
 	})
+	step("on a phone, the problems come first, and the map opens at the worst", func(t *testing.T, p page) {
+		p.Resize(t, 390, 1400)
+		defer p.Resize(t, 1400, 900)
+		p.Until(t, `problems.getBoundingClientRect().bottom < Math.min(600, sheet.getBoundingClientRect().top)`)
+		p.sees("Service shop/typo")
+	})
+	step("a problem leads to its box, and a focus leaves only the neighbors", func(t *testing.T, p page) {
+		p.Eval(t, `document.querySelector("#problems button").focus()`)
+		p.Key(t, "Enter")
+		p.is(".box[aria-pressed=true] strong", "typo")
+		p.is("#verdict", "refused")
+		p.Eval(t, `document.getElementById("focus").click()`)
+		p.is(".box strong", "cart | typo")
+		p.Eval(t, `document.getElementById("unfocus").click()`)
+		p.has(".box strong", "db")
+	})
 	step("a failure has a sign and a name besides its color", func(t *testing.T, p page) {
-		p.is(".box[data-outcome=fails] :is(strong, i), .edge[data-outcome=fails] text", "typo | ✕ | ✕")
+		p.is(".box[data-outcome=fails] :is(strong, i), #labels [data-outcome=fails] text", "typo | ✕ | ✕ 1 open")
 		const want = "button StatefulSet shop/cart to Service shop/typo, 80/tcp, seen, fails: it has no endpoint"
 		if said := p.Names(t, "button"); !slices.Contains(said, want) {
 			t.Errorf("no %q in %q", want, said)
@@ -145,9 +184,56 @@ func TestTheMapOfFlows(t *testing.T) {
 	step("a namespace is shown with its clients", func(t *testing.T, p page) {
 		p.is("#namespace option", "all | data (1) | kube-system (1) | shop (15) ✕ 1")
 		p.choose("data")
-		p.is(".box strong", "web | cart | db")
+		p.is(".box strong", "db | web | cart")
 		p.has("#summary", "1 Service on")
 	})
+}
+
+func TestAMapOf200ServicesWithLongNames(t *testing.T) {
+	c := newCluster(3)
+	var last string
+	for team := range 20 {
+		namespace := fmt.Sprintf("team-%02d", team)
+		name := func(i int) string { return fmt.Sprintf("%s-productcatalogservice-%d", namespace, i) }
+		for i := range 10 {
+			c.service(namespace, name(i), 1)
+		}
+		for i := 1; i < 7; i++ {
+			c.connect(name((i-1)/3), namespace+"/"+name(i))
+		}
+		if last != "" {
+			c.connect(name(4), last)
+		}
+		last = namespace + "/" + name(0)
+	}
+	c.service("team-13", strings.Repeat("w", 20)+"-a-name-of-the-greatest-length-that-is-okay")
+	broken := "Service team-13/" + strings.Repeat("w", 20) + "-a-name-of-the-greatest-length-that-is-okay"
+
+	p := c.openMap(t)
+	p.Resize(t, 1440, 900)
+	p.Until(t, `document.querySelectorAll(".box").length === 202`)
+	p.tidy()
+	p.sees(broken)
+	p.Screenshot(t, "two-hundred")
+
+	const zoom = `new DOMMatrix(canvas.style.transform).a`
+	p.Eval(t, `sheet.focus()`)
+	p.Key(t, "0")
+	p.Until(t, visibleBoxes+`.length === 202`)
+	p.Screenshot(t, "two-hundred-fit")
+	p.Eval(t, "window.fitted = "+zoom)
+	p.Key(t, "+")
+	p.Until(t, zoom+" > fitted")
+
+	const offset = `new DOMMatrix(canvas.style.transform).e`
+	p.Eval(t, "window.before = "+offset)
+	p.Key(t, "ArrowLeft")
+	p.Until(t, offset+" > before")
+
+	// The keyboard's focus brings a box into sight, at a size that can be read.
+	p.press("box/Service team-19/team-19-productcatalogservice-9")
+	p.sees("Service team-19/team-19-productcatalogservice-9")
+	p.Until(t, zoom+" >= 0.7")
 }
 
 func (p page) choose(namespace string) {

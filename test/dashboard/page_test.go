@@ -36,6 +36,18 @@ func (p page) is(selector, text string) {
 	p.Until(p.t, fmt.Sprintf("%s === %q", texts(selector), text))
 }
 
+// awaitVerdict waits until the page has all its first readings.
+func (p page) awaitVerdict() {
+	p.t.Helper()
+	p.Until(p.t, `!!document.querySelector("#watched dd") && !document.querySelector("#sheet[data-loading]")`)
+}
+
+// watches expects a line below the heading "Watched".
+func (p page) watches(line string) {
+	p.t.Helper()
+	p.Until(p.t, fmt.Sprintf(`[...document.querySelectorAll("#watched dd")].some(e => e.textContent === %q)`, line))
+}
+
 // press presses the button with a key, by the keyboard.
 func (p page) press(key string) {
 	p.t.Helper()
@@ -63,8 +75,8 @@ func (p page) way(parts ...string) {
 	p.is("#way :is(.caption, strong)", strings.Join(parts, " | "))
 }
 
-// fits checks that nothing is cut off or makes the page scroll sideways, in windows of all widths. Only a map
-// may be wider than a phone.
+// fits checks that nothing is cut off or makes the page scroll sideways, in windows of all widths. Only the map
+// may be wider than its place, because it can be moved.
 func (p page) fits(name string) {
 	p.t.Helper()
 	for _, width := range []int{390, 1000, 1400} {
@@ -72,7 +84,7 @@ func (p page) fits(name string) {
 		p.Eval(p.t, `new Promise(drawn => requestAnimationFrame(() => requestAnimationFrame(() => drawn())))`)
 		p.Screenshot(p.t, fmt.Sprint(name, "-", width))
 		if cut := p.Eval(p.t, `[document.documentElement, ...document.querySelectorAll("body :not(svg, svg *, input)")]
-			.filter(e => e.clientWidth && e.scrollWidth > e.clientWidth && (e.id !== "sheet" || innerWidth > 400))
+			.filter(e => e.clientWidth && e.scrollWidth > e.clientWidth && !e.matches("#sheet, #canvas, #canvas > *, .box"))
 			.map(e => e.tagName + "#" + e.id).join(" ")`); cut != "" {
 			p.t.Errorf("%d pixels: too wide for their place: %s", width, cut)
 		}
@@ -90,9 +102,11 @@ func TestThePageOfASmallCluster(t *testing.T) {
 		})
 	}
 	step("a broken Service comes first, with its cause", func(t *testing.T, p page) {
-		p.is("#summary", "6 Services on 3 nodes · 1 broken")
-		p.is("#broken strong", "typo shop · ClusterIP")
-		p.has("#broken .cause", "app=wbe")
+		p.is("#summary[data-outcome=fails]", "1 failure 6 Services on 3 nodes")
+		p.is("#problems .subject", "Service shop/typo")
+		p.has("#problems .cause", "app=wbe")
+		p.has("#problems .fix", "app=web")
+		p.is("#services > :first-child strong", "typo shop · ClusterIP")
 		p.press("service/shop/typo")
 		p.way("any pod in namespace shop", "typo.shop", "node1", "refused")
 		p.has("#diagnosis, #remarks", "app=web")
@@ -180,16 +194,15 @@ func TestAThousandServicesAreDrawnInPartAndCanAllBeFound(t *testing.T) {
 	}
 	p := c.open(t)
 	p.has("#summary", "1,000 Services on 50 nodes")
-	p.has("#broken > :first-child", "zebra")
-	if n, _ := strconv.Atoi(p.Eval(t, `document.querySelectorAll("*").length`)); n == 0 || n > 2000 {
-		t.Errorf("the page has %d elements", n)
+	p.has("#problems > :first-child", "zebra")
+	if n, _ := strconv.Atoi(p.Eval(t, `document.querySelectorAll("#lists *").length`)); n == 0 || n > 2000 {
+		t.Errorf("the lists have %d elements", n)
 	}
 	p.show("map")
-	p.has("#basis", "From the objects")
-	p.has("#troubled strong", "zebra")
-	p.has("#map-more", "1,091 more boxes")
+	p.has("#watched", "connections to Services: no agent of minato reports them")
+	p.has("#map-more", "851 more boxes")
 	p.tidy()
-	p.Until(t, `document.querySelector(".box.outside").offsetTop < sheet.clientHeight / 2`)
+	p.sees("Service shop/zebra")
 	p.Screenshot(t, "thousand")
 	p.show("lists")
 	p.press("more/services")
@@ -221,7 +234,7 @@ func TestNamesLabelsAndPathsStayText(t *testing.T) {
 	p := c.openMap(t)
 	p.has("#boxes strong", "odd")
 	p.show("lists")
-	p.has("#broken .cause", markup)
+	p.has("#problems .cause", markup)
 	p.has("#clients strong", markup[:14])
 	p.has("section .ingress strong", markup)
 	p.has("section .ingress .thing", markup)

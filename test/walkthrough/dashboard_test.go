@@ -54,7 +54,7 @@ func TestDashboard(t *testing.T) {
 		t.Fatal(r.Output())
 	}
 	b.Until(t, `!!document.querySelector('[data-key="backend/default/web-c"]')`) // live, without loading anew
-	b.Until(t, `document.getElementById("summary").textContent.includes("all applied")`)
+	b.Until(t, `[...document.querySelectorAll(".node > .thing")].every(n => n.textContent.includes("all applied"))`)
 
 	const service = `document.querySelector('[data-key="service/default/web"]')`
 	b.Eval(t, `document.querySelector('[data-key="lan"]').click()`)

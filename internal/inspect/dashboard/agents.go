@@ -7,14 +7,18 @@ import (
 	"slices"
 
 	"minato/internal/inspect/installed"
+	"minato/internal/inspect/report"
+	"minato/internal/model"
+	"minato/internal/model/observed"
 	"minato/internal/source"
 	"minato/internal/sys/controlsocket"
 )
 
 // AgentStatus is the status of minato's pods in a cluster.
 type AgentStatus struct {
-	Components map[string][]Component // by node name; the key "" holds the cluster-wide components
-	NotChecked []string
+	Components  map[string][]Component // by node name; the key "" holds the cluster-wide components
+	SilentNodes []string               // the nodes whose heartbeats have stopped
+	NotChecked  []string
 }
 
 // readAgentStatus collects the status of minato's pods. It sends no request if the agents' Service does not exist.
@@ -48,20 +52,43 @@ func (c *cluster) readAgentStatus(ctx context.Context) (AgentStatus, error) {
 		}
 	}
 
-	return AgentStatus{Components: byNode, NotChecked: status.NotChecked}, err
+	return AgentStatus{Components: byNode, SilentNodes: silentNodes(status), NotChecked: status.NotChecked}, err
 }
 
-// writeFlows writes the connections that the agents report to w. It returns errNoFlows if there are no agents.
+// silentNodes returns the dead nodes, as seen by the first agent that exchanges heartbeats.
+func silentNodes(status installed.Status) []string {
+	for _, p := range status.Pods {
+		if p.Report != nil && p.Report.SendsHeartbeats {
+			return model.DeadNodes(p.Node, report.PeersFromHeartbeats(p.Report.Heartbeats))
+		}
+	}
+	return nil
+}
+
+// writeFlows writes the connections that the agents report to w. It returns errNoAgents if there are no agents.
 func (c *cluster) writeFlows(ctx context.Context, q controlsocket.Query, w io.Writer) error {
 	if source.FindAgentService(c.Current()).Name == "" {
-		return errNoFlows
+		return errNoAgents
 	}
 
 	err := c.Installed.Flows(ctx, q, w, func(error) {})
 	if errors.Is(err, installed.ErrNotInstalled) {
-		return errNoFlows
+		return errNoAgents
 	}
 	return err
+}
+
+// observe returns what minato's DNS servers and proxies have seen. It returns errNoAgents if minato is not installed.
+func (c *cluster) observe(ctx context.Context) (observed.Reports, error) {
+	if source.FindAgentService(c.Current()).Name == "" {
+		return observed.Reports{}, errNoAgents
+	}
+
+	reports, err := c.Installed.Observe(ctx)
+	if errors.Is(err, installed.ErrNotInstalled) {
+		return reports, errNoAgents
+	}
+	return reports, err
 }
 
 // podComponents returns the components and problems that a pod reports. The result is empty for a Ready pod that was

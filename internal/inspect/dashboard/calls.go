@@ -9,11 +9,12 @@ import (
 	"minato/internal/model"
 )
 
-// mergeCallerWorkloads returns a copy of known, which maps pod names to workloads. The copy also includes the pods that
-// make the calls.
-func mergeCallerWorkloads(known map[string]model.ObjectRef, calls []*check.Call) map[string]model.ObjectRef {
+// mergeCallerWorkloads merges maps from pod names to workloads, and adds the pods that make the calls.
+func mergeCallerWorkloads(calls []*check.Call, known ...map[string]model.ObjectRef) map[string]model.ObjectRef {
 	workloads := map[string]model.ObjectRef{}
-	maps.Copy(workloads, known)
+	for _, m := range known {
+		maps.Copy(workloads, m)
+	}
 	for _, c := range calls {
 		workloads[c.Pod.String()] = c.Workload()
 	}
@@ -25,21 +26,28 @@ func mergeCallerWorkloads(known map[string]model.ObjectRef, calls []*check.Call)
 func (g *graph) addCall(c *check.Call) {
 	finding, hasFinding := g.findings.findingsByCall[c]
 	name := explain.ParseObjectName(c.Service)
-	e := Edge{Outcome: Passes}
 	// The call resolves to no Service, but its finding may name the Service that was meant.
-	if c.Service == "" && finding.Cause.Kind == "Service" {
-		name = finding.Cause.ObjectName
+	if c.Service == "" && finding.cause.Kind == "Service" {
+		name = finding.cause.ObjectName
 	}
 
+	// Without a Service to draw, the finding is shown at the workload.
 	s := g.snapshot.Service(name)
-	label := c.To
-	// Skip the call if there is no Service to draw, or if it fails for a reason that the page cannot show.
-	unknownTarget := s == nil && (!hasFinding || name.Name == "")
-	failsWithoutFinding := c.Verdict != explain.Delivered && !hasFinding && c.Code != model.NoEndpoints
-	if unknownTarget || failsWithoutFinding {
+	if s == nil && (!hasFinding || name.Name == "") {
+		if hasFinding {
+			b := g.boxRepresenting(c.Workload())
+			b.worsen(g.reportFinding(b, finding).verdict())
+		}
 		return
 	}
 
+	// Skip a call that fails for a reason that the page cannot show.
+	if c.Verdict != explain.Delivered && !hasFinding && c.Code != model.NoEndpoints {
+		return
+	}
+
+	e := Edge{Verdict: Verdict{Outcome: Passes}}
+	label := c.To
 	to := g.boxRepresenting(serviceRef(name))
 	if s == nil {
 		to.Detail = "not found"
@@ -48,11 +56,15 @@ func (g *graph) addCall(c *check.Call) {
 		label = portText(s.Ports[i])
 	}
 
-	if hasFinding && e.Outcome == Passes {
-		e.Outcome = Doubtful
-		e.Reason = finding.Reason
+	from := g.clientBox(c.Workload(), to, e.Outcome == Passes && !hasFinding)
+	seen := g.edges[[2]string{from.ID, to.ID}]
+	failureWasSeen := seen != nil && seen.Observed && seen.Outcome != Passes
+	if hasFinding && e.Outcome == Passes && !failureWasSeen {
+		p := g.reportFinding(to, finding)
+		p.From = from.ID
+		e.Verdict = p.verdict()
 	}
 
 	e.Query = Query{From: "pod/" + c.Pod.String(), To: c.Address, Namespace: c.Namespace}
-	g.connectClient(c.Workload(), to, label, e)
+	g.addEdge(from, to, label, e)
 }

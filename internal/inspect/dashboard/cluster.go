@@ -53,6 +53,7 @@ func NewClusterConfig(ctx context.Context, target Cluster) (Config, error) {
 		Outage:      c.outageError,
 		AgentStatus: c.readAgentStatus,
 		Flows:       c.writeFlows,
+		Observe:     c.observe,
 	}, nil
 }
 

@@ -1,21 +1,26 @@
-// Package dashboard is the web page of `minato dashboard`. It shows a live map of the connections between workloads,
-// lists nodes, Services, Ingresses and backends with the broken ones first, and draws the path of any connection.
+// Package dashboard is the web page of `minato dashboard`. It lists what is failing now, with causes and fixes. It also
+// shows a live map of the connections between workloads, lists the objects, and draws the path of any connection.
 //
 // The page consists of plain files without a build step, and works offline. Its data is a State, built from a snapshot,
 // the component status and the findings of check.Run. Explanations come from package explain.
 //
 // The package is read-only and opens no port. Authentication is left to the control socket and `minato dashboard`.
 //
-//	dashboard.go  serves the page's requests
-//	state.go      builds the State, with ingress.go, gateway.go, readiness.go and health.go (findings)
-//	traffic.go    records observed connections, with clients.go (maps addresses to workloads)
-//	graph.go      merges the observed connections with the ones that Services, Ingresses and routes declare
-//	calls.go      adds the connections found in the configuration of workloads
-//	map.go        selects the part of the graph that is sent to a page
-//	pods.go       finds the pods that can be sources
-//	path.go       turns an explanation into the steps that the page draws
-//	cluster.go    watches a cluster through its API, with agents.go (the status of minato's pods)
-//	throttle.go   rate-limits expensive reads
+//	dashboard.go      serves the page's requests
+//	state.go          builds the State, with ingress.go, gateway.go, readiness.go and health.go (findings)
+//	traffic.go        records observed connections as links (link.go), with clients.go (maps addresses to workloads)
+//	activity.go       records observed requests and failed names
+//	history.go        computes rates, and decides when failures in the traffic are a problem
+//	graph.go          builds the graph that Services, Ingresses and routes declare
+//	graph_traffic.go  adds the recorded traffic to the graph
+//	calls.go          adds the connections found in the configuration of workloads
+//	problem.go        collects the problems, from which the headline, the list and the map take their verdicts
+//	watched.go        says what the problems are based on
+//	map.go            selects the part of the graph that is sent to a page
+//	pods.go           finds the pods that can be sources
+//	path.go           turns an explanation into the steps that the page draws
+//	cluster.go        watches a cluster through its API, with agents.go (the status of minato's pods)
+//	throttle.go       rate-limits expensive reads
 package dashboard
 
 import (
@@ -38,6 +43,7 @@ import (
 	"minato/internal/inspect/explain/check"
 	"minato/internal/inspect/explain/printer"
 	"minato/internal/model"
+	"minato/internal/model/observed"
 	"minato/internal/sys/controlsocket"
 	"minato/internal/sys/wake"
 	"minato/internal/text/layout"
@@ -64,9 +70,12 @@ type Config struct {
 	// Flows prints the output of `minato flows`. It is called only while a page is open. If it is nil, the map shows no
 	// live traffic, only the connections derived from Services, Ingresses and routes.
 	Flows func(context.Context, controlsocket.Query, io.Writer) error
+	// Observe returns the recent requests and failed names. It is called only while a page is open, and may be nil.
+	Observe func(context.Context) (observed.Reports, error)
 
 	NodeLocalServices map[model.ServiceName]bool // Services that each node serves locally, without endpoints
 	Board             *status.Board              // the status of `minato up`
+	SilentNodes       func() []string            // the nodes of `minato up` whose heartbeats have stopped
 
 	// The following fields are for a cluster that is read through a kubeconfig; see NewClusterConfig.
 
@@ -101,18 +110,34 @@ const (
 	pollInterval      = time.Second            // how often to look for changes that produce no new snapshot
 	// checkInterval is the time after which an unchanged snapshot is checked again, because findings also depend on
 	// pods, their sockets and NetworkPolicies.
-	checkInterval     = 30 * time.Second
-	agentPollInterval = 15 * time.Second
-	// flowsInterval is how often the connections of a local instance are listed. Remote clusters use agentPollInterval.
-	flowsInterval = 3 * time.Second
+	checkInterval = 20 * time.Second
+
+	// These say how often traffic is read. In a cluster, each reading is a request to each of minato's pods.
+	localPollInterval        = 3 * time.Second
+	clusterPollInterval      = 5 * time.Second
+	largeClusterPollInterval = 15 * time.Second
+	largeClusterNodes        = 20
 )
+
+// trafficPollInterval returns how often the traffic and the status of minato's pods are read.
+func (c Config) trafficPollInterval() time.Duration {
+	switch {
+	case !c.isRemote():
+		return localPollInterval
+	case len(slices.Collect(c.Source.Current().Nodes())) > largeClusterNodes:
+		return largeClusterPollInterval
+	}
+	return clusterPollInterval
+}
 
 type server struct {
 	Config
 	findings    throttledReader[findings]
 	agentStatus throttledReader[AgentStatus]
 	traffic     throttledReader[traffic]
+	activity    throttledReader[activity]
 	recorder    recorder
+	onsets      onsets
 }
 
 // Handler serves the page's files and its API: the current state (/state), a stream of changes (/events), the pods from
@@ -127,14 +152,13 @@ func Handler(c Config) http.Handler {
 	s.findings.read = s.runCheck
 	s.findings.maxAge = checkInterval
 	s.agentStatus.read = c.AgentStatus
-	s.agentStatus.maxAge = agentPollInterval
+	s.agentStatus.maxAge = c.trafficPollInterval()
 	s.recorder.Config = c
 	s.recorder.onDenialResolved = func() { s.findings.isStale.Store(true) }
 	s.traffic.read = s.recorder.readTraffic
-	s.traffic.maxAge = flowsInterval
-	if c.isRemote() {
-		s.traffic.maxAge = agentPollInterval
-	}
+	s.traffic.maxAge = c.trafficPollInterval()
+	s.activity.read = (&activityRecorder{Config: c}).readActivity
+	s.activity.maxAge = c.trafficPollInterval()
 
 	mux := http.NewServeMux()
 	mux.Handle("GET /", http.FileServerFS(page))
@@ -168,6 +192,9 @@ func (s *server) refreshers() (refreshers []func(context.Context)) {
 	if s.Flows != nil {
 		refreshers = append(refreshers, func(ctx context.Context) { s.traffic.refresh(ctx, 0) })
 	}
+	if s.Observe != nil {
+		refreshers = append(refreshers, func(ctx context.Context) { s.activity.refresh(ctx, 0) })
+	}
 	return refreshers
 }
 
@@ -188,6 +215,7 @@ type filter struct {
 	fixedNamespace string // set on the command line; empty means all
 	namespace      string // fixedNamespace if set, otherwise the one chosen on the page
 	text           string // search text, in lower case
+	focus          string // if set, the map has only the Box with this ID and its neighbors
 }
 
 func parseFilter(r *http.Request) filter {
@@ -196,6 +224,7 @@ func parseFilter(r *http.Request) filter {
 		fixedNamespace: q.Get("only"),
 		namespace:      cmp.Or(q.Get("only"), q.Get("in")),
 		text:           strings.ToLower(strings.TrimSpace(q.Get("text"))),
+		focus:          q.Get("focus"),
 	}
 }
 

@@ -162,7 +162,9 @@ func TestThePageIsWholeAndLoadsNothingFromElsewhere(t *testing.T) {
 	defer server.Close()
 	for file, kind := range map[string]string{"/": "text/html", "/app.js": "text/javascript", "/style.css": "text/css",
 		"/dom.js": "text/javascript", "/lists.js": "text/javascript", "/way.js": "text/javascript",
-		"/map.js": "text/javascript", "/layout.js": "text/javascript", "/icon.svg": "image/svg+xml"} {
+		"/map.js": "text/javascript", "/problems.js": "text/javascript", "/routing.js": "text/javascript",
+		"/server.js": "text/javascript", "/viewport.js": "text/javascript", "/map.css": "text/css", "/lists.css": "text/css",
+		"/layout.js": "text/javascript", "/icon.svg": "image/svg+xml"} {
 		res, body := get(t, server.URL+file)
 		if res.StatusCode != http.StatusOK || !strings.HasPrefix(res.Header.Get("Content-Type"), kind) ||
 			!strings.Contains(res.Header.Get("Content-Security-Policy"), "default-src 'self'") {

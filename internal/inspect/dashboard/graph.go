@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
@@ -13,45 +12,80 @@ import (
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/route/ingress"
-	"minato/internal/text/plural"
 )
 
 const maxEdgeLabels = 4
 
-// graph holds all boxes and edges of the map, before filtering. Whether one is drawn as failing depends on the last
-// check of the cluster and on the observed connections.
+// graph holds all boxes, edges and problems, before filtering.
 type graph struct {
 	snapshot *model.Snapshot
 	findings findings
 	filter   filter
 	boxes    map[string]*Box
 	edges    map[[2]string]*Edge
+	problems map[string]*Problem
 	// standInBoxes holds, for an object without its own Box, the Box that represents it. A workload is represented by its
 	// Service, and a Gateway's Service by the Gateway.
 	standInBoxes map[model.ObjectRef]*Box
 	routePlan    *route.Plan // nil until canaryPaths needs it
 }
 
-func newGraph(s *model.Snapshot, checked findings, f filter, recorded traffic) *graph {
+// inputs holds the last results of the slow reads. Each is empty until its first read.
+type inputs struct {
+	findings findings
+	traffic  traffic
+	activity activity
+}
+
+func newGraph(s *model.Snapshot, in inputs, f filter) *graph {
 	g := &graph{
 		snapshot:     s,
-		findings:     checked,
+		findings:     in.findings,
 		filter:       f,
 		boxes:        map[string]*Box{},
 		edges:        map[[2]string]*Edge{},
+		problems:     map[string]*Problem{},
 		standInBoxes: map[model.ObjectRef]*Box{},
 	}
+	g.addObjects(mergeCallerWorkloads(in.findings.calls, in.traffic.workloads, in.activity.workloads))
 
+	g.addTraffic(in.traffic)
+	for _, l := range in.activity.requests {
+		g.addRequests(l)
+	}
+	for _, l := range in.activity.names {
+		g.addFailedName(l)
+	}
+
+	// The calls come last, because a failure that was seen replaces one that was only predicted.
+	for _, c := range in.findings.calls {
+		g.addCall(c)
+	}
+
+	// A problem gains clients, and may get worse, after it has marked the first ones.
+	for _, e := range g.edges {
+		e.Outcome = g.problems[e.ProblemID].verdict().Outcome
+	}
+	for _, b := range g.boxes {
+		b.Outcome = g.problems[b.ProblemID].verdict().Outcome
+	}
+	return g
+}
+
+// addObjects adds the boxes and edges that the objects declare. workloads is keyed by pod name.
+func (g *graph) addObjects(workloads map[string]model.ObjectRef) {
+	s := g.snapshot
 	for gateway := range s.GatewayAPI.Gateways.Values() {
 		if gateway.Class != "" { // no class: the Gateway could not be read, and is only assumed to exist
 			g.addGateway(gateway)
 		}
 	}
 
-	workloads := mergeCallerWorkloads(recorded.workloads, checked.calls)
 	for svc := range s.Services() {
-		// Skip the Service of a Gateway that was added above, because the Gateway's Box represents it.
-		if svc.GatewayUID == "" || g.standInBoxes[serviceRef(svc.Name)] == nil {
+		// The Box of a Gateway also represents the Gateway's Service.
+		if gateway := g.standInBoxes[serviceRef(svc.Name)]; svc.GatewayUID != "" && gateway != nil {
+			gateway.worsen(g.reportFindings(gateway, g.findings.serviceHealth(svc)))
+		} else {
 			g.addService(svc, workloads)
 		}
 	}
@@ -59,57 +93,34 @@ func newGraph(s *model.Snapshot, checked findings, f filter, recorded traffic) *
 	for i := range s.Ingresses() {
 		g.addIngress(i)
 	}
-
 	for r := range s.GatewayAPI.Routes.Values() {
 		g.addRoute(r)
 	}
 
-	for _, c := range checked.calls {
-		g.addCall(c)
-	}
-
-	g.addTraffic(recorded)
-	return g
-}
-
-// addTraffic adds an Edge for each observed link. Links to a deleted Service or port are shown as failures, unless the
-// client is gone too or has since connected to another port of that Service.
-func (g *graph) addTraffic(recorded traffic) {
-	lastSeen := map[[2]model.ObjectRef]time.Time{}
-	for _, l := range recorded.links {
-		pair := [2]model.ObjectRef{l.from, l.to}
-		if l.seenAt.After(lastSeen[pair]) {
-			lastSeen[pair] = l.seenAt
-		}
-	}
-
-	for _, l := range recorded.links {
-		superseded := l.seenAt.Before(lastSeen[[2]model.ObjectRef{l.from, l.to}])
-		if g.missingTargetReason(l) != "" && (l.sampleSource == "" || superseded) {
-			continue
-		}
-
-		deniedRecently := recorded.listedAt.Sub(l.deniedAt) < maxDenialAge
-		g.addLink(l, deniedRecently)
+	// Other objects, such as NetworkPolicies, are drawn only while they have findings.
+	for ref, h := range g.findings.otherKinds {
+		g.ensureBox(ref, h)
 	}
 }
 
+// ensureBox returns the Box of an object. If it has to create the Box, it reports the findings in h.
 func (g *graph) ensureBox(ref model.ObjectRef, h Health) *Box {
 	id := strings.TrimSpace(ref.String())
-	if g.boxes[id] == nil {
-		g.boxes[id] = &Box{
-			ID:        id,
-			Kind:      ref.Kind,
-			Namespace: ref.Namespace,
-			Name:      cmp.Or(ref.Name, ref.Kind),
-			Outcome:   h.outcome(),
-			Reason:    h.worstReason(),
-			rank:      h.Rank,
-		}
-		g.boxes[id].passesFilter = ref.Name != "" && g.filter.includesNamespace(ref.Namespace) &&
-			anyContains(g.filter.text, ref.ObjectName.String())
+	if b := g.boxes[id]; b != nil {
+		return b
 	}
-	return g.boxes[id]
+
+	b := &Box{ID: id, Kind: ref.Kind, Namespace: ref.Namespace, Name: cmp.Or(ref.Name, ref.Kind), rank: h.Rank}
+	b.Verdict = g.reportFindings(b, h)
+	b.passesFilter = ref.Name != "" && (ref.Namespace == "" || g.filter.includesNamespace(ref.Namespace)) &&
+		anyContains(g.filter.text, ref.ObjectName.String())
+	g.boxes[id] = b
+	return b
+}
+
+// ensureClusterBox returns the Box of something that belongs to no namespace.
+func (g *graph) ensureClusterBox(kind, name string) *Box {
+	return g.ensureBox(model.ObjectRef{Kind: kind, ObjectName: model.ObjectName{Name: name}}, Health{})
 }
 
 // extendFilterMatch lets a Box pass the filter if matches returns true. By default only the Box's name is searched,
@@ -118,29 +129,39 @@ func (g *graph) extendFilterMatch(b *Box, matches func() bool) {
 	b.passesFilter = b.passesFilter || (g.filter.includesNamespace(b.Namespace) && matches())
 }
 
-// addEdge merges e, which covers one port or path, into the Edge between two boxes. The worst outcome wins.
-func (g *graph) addEdge(from, to *Box, label string, e Edge) {
+// addEdge merges e, which covers one port or path, into the Edge between two boxes, and returns that. The worst outcome
+// wins. The connections of a Box to itself are not drawn.
+func (g *graph) addEdge(from, to *Box, label string, e Edge) *Edge {
+	if from == to {
+		return nil
+	}
+
 	key := [2]string{from.ID, to.ID}
 	merged := g.edges[key]
 	if merged == nil {
-		merged = &Edge{From: from.ID, To: to.ID, Labels: []string{}, Outcome: Passes, Query: e.Query}
+		merged = &Edge{From: from.ID, To: to.ID, Labels: []string{}, Verdict: Verdict{Outcome: Passes}, Query: e.Query}
 		g.edges[key] = merged
+	}
+	if p := g.problems[e.ProblemID]; p != nil {
+		p.affect(from)
 	}
 
 	// The merged Edge shows the worst outcome. In a tie, observed traffic wins over a connection that is only configured.
 	order := e.Outcome.compare(merged.Outcome)
 	firstObserved := e.Observed && !merged.Observed
 	if order < 0 || (order == 0 && firstObserved) {
-		merged.Outcome = e.Outcome
-		merged.Reason = e.Reason
+		merged.Verdict = e.Verdict
 		merged.Query = e.Query
 	}
 
 	merged.Observed = merged.Observed || e.Observed
 	merged.Connections += e.Connections
+	merged.PerMinute += e.PerMinute
+	merged.Unit = cmp.Or(e.Unit, merged.Unit)
 	if label != "" && len(merged.Labels) < maxEdgeLabels && !slices.Contains(merged.Labels, label) {
 		merged.Labels = append(merged.Labels, label)
 	}
+	return merged
 }
 
 func (g *graph) outsideBox() *Box { return g.ensureBox(model.ObjectRef{Kind: kindOutside}, Health{}) }
@@ -151,14 +172,13 @@ const (
 	viaExternalAddr = true
 )
 
-// edgeToPort returns an Edge that leads to one port of a Service, with its Outcome, Reason and Query filled in. The
+// edgeToPort returns an Edge that leads to one port of a Service, with its Verdict and Query filled in. The
 // caller sets where the Edge starts.
 func (g *graph) edgeToPort(s *model.Service, index int, external bool) Edge {
 	h := g.findings.serviceHealth(s).forPort(s, index, external)
 	p := s.Ports[index]
 	e := Edge{
-		Outcome: h.outcome(),
-		Reason:  h.worstReason(),
+		Verdict: g.reportFindings(g.boxRepresenting(serviceRef(s.Name)), h),
 		Query:   Query{To: fmt.Sprintf("%s.%s:%d", s.Name.Name, s.Name.Namespace, p.Port), Namespace: s.Name.Namespace},
 	}
 	if p.Protocol != model.TCP {
@@ -214,6 +234,10 @@ func (g *graph) describeService(b *Box, nodeLocal bool) {
 		b.Detail = fmt.Sprintf("%d/%d ready", r.ready, r.total)
 	}
 
+	for _, p := range s.Ports[:min(len(s.Ports), maxEdgeLabels)] {
+		b.Ports = append(b.Ports, portText(p))
+	}
+
 	b.Query = Query{To: s.Name.Name + "." + s.Name.Namespace, Namespace: s.Name.Namespace}
 
 	// A click on the Box explains the port with the worst outcome.
@@ -233,7 +257,7 @@ func (g *graph) connectBackend(from *Box, label string, name model.ServiceName, 
 	problem *model.Finding,
 	clickQuery Query) Outcome {
 	s := g.snapshot.Service(name)
-	e := Edge{Outcome: Passes}
+	e := Edge{Verdict: Verdict{Outcome: Passes}}
 	to := g.boxRepresenting(serviceRef(name))
 	if s != nil && port != nil {
 		e = g.edgeToPort(s, slices.Index(s.Ports, *port), viaClusterIP)
@@ -242,14 +266,18 @@ func (g *graph) connectBackend(from *Box, label string, name model.ServiceName, 
 	// Controllers differ in whether a bad backend reference breaks traffic. The check has taken that into account when it
 	// rated the Ingress or route, so use that rating if it is worse.
 	if problem != nil && from.Outcome.compare(e.Outcome) < 0 {
-		e.Outcome = from.Outcome
+		e.Verdict = from.Verdict
 		e.Reason = problem.Text
+	}
+
+	// If the Service lacks endpoints on every port, the backend's port does not matter.
+	if s != nil && port == nil && !s.HasReadyBackend() {
+		e.worsen(to.Verdict)
 	}
 
 	if s == nil {
 		to.Detail = "not found"
-		to.Outcome = e.Outcome
-		to.Reason = e.Reason
+		to.worsen(e.Verdict)
 		to.rank = from.rank
 	}
 
@@ -261,12 +289,14 @@ func (g *graph) connectBackend(from *Box, label string, name model.ServiceName, 
 // addIncomingEdge adds the Edge that leads to an Ingress, Gateway or route b. backends is the worst outcome of b's
 // backends. The Edge shows b's problem only if that is worse, because the backends' own edges show theirs.
 func (g *graph) addIncomingEdge(from, b *Box, backends Outcome, clickQuery Query) {
-	e := Edge{Outcome: Passes, Query: clickQuery}
+	e := Edge{Verdict: Verdict{Outcome: Passes}, Query: clickQuery}
 	if b.Outcome.compare(backends) < 0 {
-		e.Outcome = b.Outcome
-		e.Reason = b.Reason
+		e.Verdict = b.Verdict
 	}
-	g.addEdge(from, b, "", e)
+
+	if merged := g.addEdge(from, b, "", e); !slices.Contains(b.incoming, merged) {
+		b.incoming = append(b.incoming, merged)
+	}
 }
 
 // canaryPaths returns the paths of a canary Ingress, or nil for any other Ingress. The route plan is expensive, so it
@@ -374,88 +404,14 @@ func (g *graph) addRoute(r *model.Route) {
 	}
 }
 
-// addLink adds an Edge for connections that the nodes have observed.
-func (g *graph) addLink(l link, deniedRecently bool) {
-	e := Edge{Outcome: Passes, Query: Query{To: l.sampleDest.String(), Protocol: l.protocol}}
-	label := fmt.Sprintf("%d/%s", l.port, l.protocol)
-	if l.protocol == "icmp" { // explain cannot trace ICMP, which has no ports
-		return
-	}
-
-	// Start with what the check has found about the Service's port.
-	if l.to.Kind == "Service" {
-		if s, i := g.findServicePort(l); i >= 0 {
-			e = g.edgeToPort(s, i, l.isExternal)
-			label = portText(s.Ports[i])
-		} else if why := g.missingTargetReason(l); why != "" {
-			e.Outcome = Fails
-			e.Reason = why
-			e.Query.To = fmt.Sprintf("%s.%s:%d", l.to.Name, l.to.Namespace, l.port)
-		}
-		if l.isExternal || l.from.Namespace == "" { // explain by IP: only pods can resolve Service names
-			e.Query.To = l.sampleDest.String()
-		}
-	}
-
-	// Show a failure seen in real traffic, unless the check has found a worse problem with the port.
-	if outcome, reason := l.outcome(deniedRecently); outcome != Passes && outcome.compare(e.Outcome) <= 0 {
-		e.Outcome = outcome
-		e.Reason = reason
-	}
-
-	// Leave out working connections to the cluster DNS. Every pod has one, and they would clutter the map.
-	isClusterDNS := l.port == 53 && l.to.Namespace == "kube-system"
-	if e.Outcome == Passes && isClusterDNS && g.filter.namespace != l.to.Namespace {
-		return
-	}
-
-	e.Observed = true
-	e.Connections = l.connectionCount
-	e.Query.From = l.sampleSource
-	e.Query.Namespace = cmp.Or(l.from.Namespace, e.Query.Namespace)
-
-	to := g.boxRepresenting(l.to)
-	if l.to.Kind == "Service" && g.snapshot.Service(l.to.ObjectName) == nil {
-		to.Detail = "not found"
-		to.Outcome = Fails
-		to.Reason = g.missingTargetReason(l)
-	}
-	g.connectClient(l.from, to, label, e)
-}
-
-// findServicePort returns the destination Service of a link and the index of the port. The index is -1 if the Service
-// or the port does not exist.
-func (g *graph) findServicePort(l link) (*model.Service, int) {
-	s := g.snapshot.Service(l.to.ObjectName)
-	if s == nil {
-		return nil, -1
-	}
-	return s, slices.IndexFunc(s.Ports, func(p model.Port) bool {
-		return p.Protocol.String() == l.protocol && (p.Port == l.port || p.NodePort == l.port)
-	})
-}
-
-// missingTargetReason returns a message if the Service or the port of a link no longer exists, and "" otherwise.
-// Conntrack cannot show this failure, because refused connections leave no entry.
-func (g *graph) missingTargetReason(l link) string {
-	s, i := g.findServicePort(l)
-	switch {
-	case l.to.Kind != "Service" || i >= 0:
-		return ""
-	case s == nil:
-		return "the Service was deleted after these connections"
-	}
-	return fmt.Sprintf("the Service no longer has port %d/%s", l.port, l.protocol)
-}
-
-func (g *graph) connectClient(client model.ObjectRef, to *Box, label string, e Edge) {
+// clientBox returns the Box at which the connections of a workload to another Box start. To show a failure, a workload
+// is drawn apart from its own Service.
+func (g *graph) clientBox(client model.ObjectRef, to *Box, works bool) *Box {
 	from := g.boxRepresenting(client)
-	if from == to && e.Outcome != Passes { // to show the failure, draw the workload apart from its own Service
-		from = g.ensureBox(client, Health{})
+	if from == to && !works {
+		return g.ensureBox(client, Health{})
 	}
-	if from != to {
-		g.addEdge(from, to, label, e)
-	}
+	return from
 }
 
 // boxRepresenting returns the Box that stands in for an object, or else the object's own Box.
@@ -464,23 +420,4 @@ func (g *graph) boxRepresenting(ref model.ObjectRef) *Box {
 		return b
 	}
 	return g.ensureBox(ref, Health{})
-}
-
-// outcome reports whether the link's connections succeed. If they do not, reason says why.
-func (l link) outcome(deniedRecently bool) (o Outcome, reason string) {
-	if l.isAllowedNow { // the denials are from before the policies were fixed
-		return Passes, ""
-	}
-
-	switch {
-	case l.deniedPackets > 0 && deniedRecently:
-		return Fails, "a NetworkPolicy denies it"
-	case l.deniedPackets > 0:
-		return Doubtful, "a NetworkPolicy has denied it earlier"
-	case l.unansweredCount > 0 && l.unansweredCount == l.connectionCount:
-		return Fails, plural.Count(l.connectionCount, "connection") + " got no answer"
-	case l.unansweredCount > 0:
-		return Doubtful, fmt.Sprintf("%d of %d connections got no answer", l.unansweredCount, l.connectionCount)
-	}
-	return Passes, ""
 }

@@ -27,30 +27,32 @@ type Finding struct {
 	Advice string `json:"advice,omitempty"` // the check's first suggestion
 	Broken bool   `json:"broken,omitempty"`
 
+	object    model.ObjectRef
 	code      model.Code
 	fieldPath string
+	cause     model.ObjectRef // as in check.Entry
+	rootCause model.Finding
+	rank      int // its position in the report, from 1
+	ordinal   int // tells apart the findings of one object that have the same code and field
+}
+
+func newFinding(f check.Entry, rank int) Finding {
+	return Finding{
+		Reason:    f.Reason,
+		Advice:    cmp.Or(f.Advice...),
+		Broken:    f.Severity == check.Broken,
+		object:    f.Object(),
+		code:      f.Code,
+		fieldPath: f.Field,
+		cause:     f.Cause,
+		rootCause: f.RootCause,
+		rank:      rank,
+	}
 }
 
 // compare orders objects by their worst finding. Objects without findings come last.
 func (h Health) compare(other Health) int {
 	return cmp.Or(model.CompareBool(h.Rank == 0, other.Rank == 0), cmp.Compare(h.Rank, other.Rank))
-}
-
-func (h Health) outcome() Outcome {
-	switch {
-	case h.Broken:
-		return Fails
-	case len(h.Findings) > 0:
-		return Doubtful
-	}
-	return Passes
-}
-
-func (h Health) worstReason() string {
-	if len(h.Findings) == 0 {
-		return ""
-	}
-	return h.Findings[0].Reason
 }
 
 // forPort narrows a Service's Health to the findings that affect connections to one port. external is true for
@@ -92,7 +94,7 @@ type findings struct {
 	otherKinds          map[model.ObjectRef]Health // Gateways, routes and any other objects
 	notChecked          []string
 	calls               []*check.Call
-	findingsByCall      map[*check.Call]check.Entry // only calls that have a finding
+	findingsByCall      map[*check.Call]Finding // only calls that have a finding
 }
 
 // serviceHealth returns the Health of a Service. The check may be older than the snapshot, so a "no endpoints" finding
@@ -117,38 +119,37 @@ func (s *server) runCheck(ctx context.Context) (findings, error) {
 		otherKinds:     map[model.ObjectRef]Health{},
 		notChecked:     unchecked[:min(len(unchecked), maxFindings)],
 		calls:          report.Calls,
-		findingsByCall: map[*check.Call]check.Entry{},
+		findingsByCall: map[*check.Call]Finding{},
 	}
 
-	for i, f := range report.Findings {
-		ref := model.ObjectRef{Kind: f.Kind, ObjectName: model.ObjectName{Namespace: f.Namespace, Name: f.Name}}
+	for i, entry := range report.Findings {
+		f := newFinding(entry, i+1)
+		name := f.object.ObjectName
 		switch {
-		case f.Call != nil:
-			result.findingsByCall[f.Call] = f
-		case f.Kind == "Service":
-			result.services[ref.ObjectName] = result.services[ref.ObjectName].withFinding(f, i+1)
-		case f.Kind == "Ingress":
-			result.ingresses[ref.ObjectName] = result.ingresses[ref.ObjectName].withFinding(f, i+1)
+		case entry.Call != nil:
+			result.findingsByCall[entry.Call] = f
+		case entry.Kind == "Service":
+			result.services[name] = result.services[name].withFinding(f)
+		case entry.Kind == "Ingress":
+			result.ingresses[name] = result.ingresses[name].withFinding(f)
 		default:
-			result.otherKinds[ref] = result.otherKinds[ref].withFinding(f, i+1)
+			result.otherKinds[f.object] = result.otherKinds[f.object].withFinding(f)
 		}
 	}
 	return result, nil
 }
 
-// withFinding returns h with the finding added. rank is the finding's position in the report, starting at 1.
-func (h Health) withFinding(f check.Entry, rank int) Health {
-	broken := f.Severity == check.Broken
-	h.Rank = cmp.Or(h.Rank, rank)
-	h.Broken = h.Broken || broken
+func (h Health) withFinding(f Finding) Health {
+	for _, other := range h.Findings {
+		if other.code == f.code && other.fieldPath == f.fieldPath {
+			f.ordinal++
+		}
+	}
+
+	h.Rank = cmp.Or(h.Rank, f.rank)
+	h.Broken = h.Broken || f.Broken
 	if len(h.Findings) < maxFindings {
-		h.Findings = append(h.Findings, Finding{
-			Reason:    f.Reason,
-			Advice:    cmp.Or(f.Advice...),
-			Broken:    broken,
-			code:      f.Code,
-			fieldPath: f.Field,
-		})
+		h.Findings = append(h.Findings, f)
 	}
 	return h
 }

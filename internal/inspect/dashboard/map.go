@@ -10,8 +10,8 @@ import (
 
 // The size limits of a Map. To see the rest of a larger cluster, users choose a namespace or search.
 const (
-	MaxBoxes = 60
-	MaxEdges = 120
+	MaxBoxes = 300
+	MaxEdges = 600
 	// maxNeighbors limits the neighbors shown for one failing box, so that it leaves room for other failures.
 	maxNeighbors = 3
 )
@@ -39,19 +39,20 @@ type Map struct {
 // Box is a vertex of a Map: the external clients, an Ingress, a Gateway, a workload, or a Service together with its
 // workload.
 type Box struct {
-	ID        string  `json:"id"` // such as "Service shop/web"
-	Kind      string  `json:"kind"`
-	Namespace string  `json:"namespace,omitempty"`
-	Name      string  `json:"name"`
-	Workload  string  `json:"workload,omitempty"` // the workload behind a Service, such as "Deployment web"
-	Detail    string  `json:"detail,omitempty"`   // short status, such as "2/3 ready"
-	Outcome   Outcome `json:"outcome"`
-	Reason    string  `json:"reason,omitempty"`  // why the Outcome is not Passes
-	Query     Query   `json:"question,omitzero"` // sent on a click; if zero, the page uses the worst edge's Query
+	ID        string   `json:"id"` // such as "Service shop/web"
+	Kind      string   `json:"kind"`
+	Namespace string   `json:"namespace,omitempty"`
+	Name      string   `json:"name"`
+	Workload  string   `json:"workload,omitempty"` // the workload behind a Service, such as "Deployment web"
+	Detail    string   `json:"detail,omitempty"`   // short status, such as "2/3 ready"
+	Ports     []string `json:"ports,omitempty"`    // the first few ports of a Service
+	Query     Query    `json:"question,omitzero"`  // sent on a click; if zero, the page uses the worst edge's Query
+	Verdict
 
 	rank         int // as in Health
 	passesFilter bool
 	service      *model.Service
+	incoming     []*Edge // for an Ingress, a Gateway or a route: the edges that lead to it
 }
 
 // Edge summarizes all connections from one Box to another.
@@ -59,11 +60,12 @@ type Edge struct {
 	From        string   `json:"from"`
 	To          string   `json:"to"`
 	Observed    bool     `json:"observed,omitempty"`    // seen by the nodes, rather than only declared by an object
-	Connections int      `json:"connections,omitempty"` // number of connections that the nodes track now
+	Connections int      `json:"connections,omitempty"` // number of connections that are open now
+	PerMinute   int      `json:"perMinute,omitempty"`   // over the last minute
+	Unit        string   `json:"unit,omitempty"`        // what PerMinute counts, such as "requests"
 	Labels      []string `json:"labels"`                // the first few ports or paths
-	Outcome     Outcome  `json:"outcome"`               // the worst outcome of the connections
-	Reason      string   `json:"reason,omitempty"`
-	Query       Query    `json:"question"` // sent on a click; selects a connection with this Outcome
+	Query       Query    `json:"question"`              // sent on a click; selects a connection with this Outcome
+	Verdict
 }
 
 // Query is the explain.Query that the page sends when a Box or an Edge is clicked.
@@ -80,21 +82,21 @@ func (o Outcome) compare(other Outcome) int {
 	return slices.Index(order, o) - slices.Index(order, other)
 }
 
-// buildMap builds the cluster's graph and returns the part of it that passes the filter and fits the limits.
-func (s *server) buildMap(snapshot *model.Snapshot, checked findings, f filter) Map {
-	m := Map{EdgeSource: MapFromObjects}
-	recorded := traffic{}
-	if last := s.traffic.last.Load(); last != nil {
-		recorded = last.value
-		m.IncompleteReason = last.value.incompleteReason
-		if recorded.hasListedFlows {
-			m.EdgeSource = MapFromFlows
-		}
-	} else if s.Flows != nil {
+// buildMap returns the part of the graph that passes the filter and fits the limits.
+func (s *server) buildMap(g *graph, recorded traffic) Map {
+	m := Map{EdgeSource: MapFromObjects, IncompleteReason: recorded.incompleteReason}
+	if recorded.hasListedFlows {
+		m.EdgeSource = MapFromFlows
+	} else if s.Flows != nil && s.traffic.last.Load() == nil {
 		m.EdgeSource = MapLoading
 	}
 
-	g := newGraph(snapshot, checked, f, recorded)
+	if g.filter.focus != "" {
+		for _, b := range g.boxes {
+			b.passesFilter = b.ID == g.filter.focus
+		}
+	}
+
 	m.selectFromGraph(g)
 	for _, b := range m.Boxes {
 		if b.service != nil {

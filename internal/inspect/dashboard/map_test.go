@@ -22,6 +22,7 @@ import (
 	"minato/internal/inspect/explain/check"
 	"minato/internal/inspect/flows"
 	"minato/internal/model"
+	"minato/internal/model/observed"
 	"minato/internal/sys/controlsocket"
 )
 
@@ -36,6 +37,8 @@ type site struct {
 	flows    []flows.Flow
 	begun    []flows.Flow // for a watch
 	allowed  bool         // by the policies as they are now
+	reports  observed.Reports
+	silent   []string // nodes
 	err      error
 	page     http.Handler
 }
@@ -44,7 +47,7 @@ type site struct {
 func withSite(t *testing.T, test func(*site)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &site{t: t, snapshot: model.EmptySnapshot().Edit(func(e *model.Editor) {
-			e.SetNode(&model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr("172.30.0.11")},
+			e.SetNode(&model.Node{Name: "node1", Ready: true, Addrs: []netip.Addr{netip.MustParseAddr("172.30.0.11")},
 				PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")}})
 		})}
 		s.pod("cart-a", "Deployment cart", "10.1.0.1")
@@ -109,6 +112,8 @@ func (s *site) handler() http.Handler {
 			}
 			return s.err
 		}
+		c.Observe = func(context.Context) (observed.Reports, error) { return s.reports, nil }
+		c.SilentNodes = func() []string { return s.silent }
 		s.page = dashboard.Handler(c)
 	}
 	return s.page
@@ -117,7 +122,11 @@ func (s *site) handler() http.Handler {
 // look returns the state after the next list of connections.
 func (s *site) look(query string) dashboard.State {
 	time.Sleep(5 * time.Second)
-	return ask[dashboard.State](s.t, s.handler(), "/state?"+query)
+	state := ask[dashboard.State](s.t, s.handler(), "/state?"+query)
+	if query == "" {
+		s.expectAgreement(state)
+	}
+	return state
 }
 
 func (s *site) expect(query string, want ...string) dashboard.Map {
@@ -184,47 +193,71 @@ func TestOnlyAWatchSeesARefusedConnection(t *testing.T) {
 	})
 }
 
-func TestAHandshakeFailsOnlyIfItStaysUnanswered(t *testing.T) {
+// unanswered adds a connection of cart-b to web that gets no answer.
+func (s *site) unanswered() {
+	f := flow("10.1.0.2", "default/web", 80)
+	f.Client = netip.AddrPortFrom(f.Client.Addr(), uint16(40000+len(s.flows)))
+	f.State = "syn sent"
+	s.flows = append(s.flows, f)
+}
+
+func TestUnansweredConnectionsFailWhileNewOnesCome(t *testing.T) {
 	withSite(t, func(s *site) {
-		s.flows = []flows.Flow{flow("10.1.0.2", "default/web", 80)}
-		s.flows[0].State = "syn sent"
-		s.expect("", "Deployment cart > Service web passes")
-		s.expect("", "Deployment cart > Service web fails")
-		s.flows = append(s.flows, flow("10.1.0.1", "default/web", 80))
-		m := s.expect("", "Deployment cart > Service web doubtful")
+		s.allowed = true
+		s.flows = []flows.Flow{flow("10.1.0.1", "default/web", 80)}
+		for range 3 {
+			s.unanswered()
+			s.expect("", "Deployment cart > Service web passes")
+		}
+
+		m := s.expect("", "Deployment cart > Service web fails")
 		if from := m.Edges[0].Query.From; from != "pod/default/cart-b" {
 			s.t.Errorf("a click asks from %s, which gets answers", from)
 		}
+
+		// Conntrack still lists the three.
+		time.Sleep(20 * time.Second)
+		s.expect("", "Deployment cart > Service web fails")
+		s.expect("", "Deployment cart > Service web passes")
 	})
 }
 
-func TestADenialIsAFailureWhileItsPacketsGrow(t *testing.T) {
+func denial(from, to string) flows.Flow {
+	return flows.Flow{Protocol: "tcp", Client: netip.MustParseAddrPort(from + ":0"), State: flows.Denied,
+		Backend: netip.MustParseAddrPort(to), Packets: 3}
+}
+
+func TestADenialIsAWarningAtOnceAndAFailureWhileItsPacketsGrow(t *testing.T) {
 	withSite(t, func(s *site) {
-		denial := func(to string) flows.Flow {
-			return flows.Flow{Protocol: "tcp", Client: netip.MustParseAddrPort("10.1.0.1:0"), State: flows.Denied,
-				Backend: netip.MustParseAddrPort(to), Packets: 3}
-		}
-		s.flows = []flows.Flow{denial("10.1.0.4:8080"), denial("192.0.2.1:443"), flow("10.1.0.1", "default/api", 80)}
-		m := s.expect("", "Deployment cart > Service api fails", "Deployment cart > outside fails")
+		s.flows = []flows.Flow{denial("10.1.0.1", "10.1.0.4:8080"), denial("10.1.0.1", "192.0.2.1:443"),
+			flow("10.1.0.1", "default/api", 80)}
+		m := s.expect("", "Deployment cart > Service api doubtful", "Deployment cart > outside doubtful")
 		if a, b := m.Edges[0].Query.To, m.Edges[1].Query.To; a != "api.default:80" || b != "192.0.2.1:443" {
 			s.t.Errorf("clicks ask for %s and %s", a, b)
 		}
-		time.Sleep(time.Minute)
+
+		time.Sleep(5 * time.Second)
 		s.flows[1].Packets++
 		s.expect("", "Deployment cart > Service api doubtful", "Deployment cart > outside fails")
+
+		time.Sleep(time.Minute)
+		s.flows[1].Packets += 3
+		s.expect("", "Deployment cart > Service api passes", "Deployment cart > outside fails")
 	})
 }
 
 func TestACuredConnectionOfTheProxyPassesAtOnce(t *testing.T) {
 	withSite(t, func(s *site) {
-		s.flows = []flows.Flow{{Protocol: "tcp", Client: netip.MustParseAddrPort("10.1.0.0:0"), State: flows.Denied,
-			Backend: netip.MustParseAddrPort("10.1.0.4:8080"), Packets: 3}}
+		s.flows = []flows.Flow{denial("10.1.0.0", "10.1.0.4:8080")}
+		s.expect("", "Ingress proxy > Service api doubtful")
+		time.Sleep(5 * time.Second)
+		s.flows[0].Packets++
 		s.expect("", "Ingress proxy > Service api fails")
 		s.expect("", "Ingress proxy > Service api fails")
 		s.allowed = true
 		s.expect("", "Ingress proxy > Service api passes")
 		s.flows[0].Packets++
-		s.expect("", "Ingress proxy > Service api fails")
+		s.expect("", "Ingress proxy > Service api doubtful")
 	})
 }
 
@@ -289,20 +322,23 @@ func TestANamespaceIsShownWithItsNeighborsAndDNSOnlyOnRequest(t *testing.T) {
 
 func TestAFloodOfConnectionsIsBoundedAndHidesNoFailure(t *testing.T) {
 	withSite(t, func(s *site) {
-		for i := range 100 {
-			addr := fmt.Sprint("10.1.1.", i)
-			s.service(name(fmt.Sprint("app-", i)), addr)
-			for k := range dashboard.MaxLinks/100 + 5 {
-				s.flows = append(s.flows, flow(addr, fmt.Sprint("default/app-", (i+k+1)%100), 80))
+		const services = 500
+		for i := range services {
+			addr := fmt.Sprintf("10.1.%d.%d", 1+i/100, i%100)
+			s.service(name(fmt.Sprintf("app-%03d", i)), addr)
+			for k := range dashboard.MaxLinks/services + 5 {
+				s.flows = append(s.flows, flow(addr, fmt.Sprintf("default/app-%03d", (i+k+1)%services), 80))
 			}
 		}
 		s.service(name("zebra"), "")
 		s.broken(model.NoEndpoints, "Service", "zebra", "spec.selector")
-		s.flows = append(s.flows, flows.Flow{Protocol: "tcp", Client: netip.MustParseAddrPort("10.1.0.3:0"),
-			State: flows.Denied, Backend: netip.MustParseAddrPort("10.1.0.4:8080"), Packets: 1})
+		s.flows = append(s.flows, denial("10.1.0.3", "10.1.0.4:8080"))
+		s.look("")
+		time.Sleep(5 * time.Second)
+		s.flows[len(s.flows)-1].Packets++
 		m := s.look("").Map
 		if len(m.Boxes) != dashboard.MaxBoxes || len(m.Edges) != dashboard.MaxEdges ||
-			len(m.Boxes)+m.OmittedBoxes != 103 || len(m.Edges)+m.OmittedEdges != dashboard.MaxLinks+1 ||
+			len(m.Boxes)+m.OmittedBoxes != 503 || len(m.Edges)+m.OmittedEdges != dashboard.MaxLinks+1 ||
 			m.IncompleteReason == "" {
 			s.t.Errorf("%d+%d boxes, %d+%d edges, %q", len(m.Boxes), m.OmittedBoxes, len(m.Edges),
 				m.OmittedEdges, m.IncompleteReason)

@@ -2,7 +2,6 @@ package dashboard
 
 import (
 	"cmp"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -44,13 +43,18 @@ type State struct {
 	NamespaceFixed bool        `json:"fixed,omitempty"` // Namespace was set on the command line
 	Map            Map         `json:"map"`
 	Namespaces     []Namespace `json:"namespaces"` // the choices for the page's namespace filter
+
+	Problems     []*Problem `json:"problems"` // the worst MaxProblems
+	FailureCount int        `json:"failures"` // number of problems that are failures, listed or not
+	WarningCount int        `json:"warnings"` // number of the other problems
+	Coverage     Coverage   `json:"coverage"`
 }
 
-// Namespace summarizes a namespace that has Services or broken objects.
+// Namespace summarizes a namespace that has Services or failures.
 type Namespace struct {
 	Name         string `json:"name"`
 	ServiceCount int    `json:"services"`
-	BrokenCount  int    `json:"broken,omitempty"` // number of broken objects of any kind
+	FailureCount int    `json:"broken,omitempty"` // number of its problems that are failures
 }
 
 // Service is one Service with its addresses and endpoints.
@@ -93,6 +97,7 @@ type Node struct {
 	Name       string       `json:"name"`
 	Addrs      []netip.Addr `json:"addrs"`
 	Ready      bool         `json:"ready"`
+	IsSilent   bool         `json:"silent,omitempty"` // its heartbeats have stopped
 	Components []Component  `json:"components"`
 }
 
@@ -128,50 +133,56 @@ func (s *server) buildState(f filter) State {
 		}
 	}
 
-	var checked findings
+	in := inputs{traffic: s.traffic.lastValue(), activity: s.activity.lastValue()}
 	if last := s.findings.last.Load(); last != nil && last.err != nil {
 		out.NotChecked = append(out.NotChecked, "all Services and Ingresses: "+last.err.Error())
 	} else if last != nil {
-		checked = last.value
+		in.findings = last.value
 		out.HasCheckResult = true
-		out.NotChecked = append(out.NotChecked, checked.notChecked...)
+		out.NotChecked = append(out.NotChecked, in.findings.notChecked...)
 	}
 
-	s.addServices(&out, snapshot, checked, f)
-	addIngresses(&out, snapshot, checked, f)
+	s.addServices(&out, snapshot, in.findings, f)
+	addIngresses(&out, snapshot, in.findings, f)
 	s.addNodes(&out, snapshot)
-	out.Map = s.buildMap(snapshot, checked, f)
-	out.Namespaces = listNamespaces(snapshot, checked, f.fixedNamespace)
+	s.describeCoverage(&out, in, f)
+
+	g := newGraph(snapshot, in, f)
+	g.addNodeProblems(out.Nodes, out.ClusterComponents)
+	g.listProblems(&out, &s.onsets)
+	out.Map = s.buildMap(g, in.traffic)
+	out.Namespaces = listNamespaces(g)
 	return out
 }
 
-// listNamespaces counts the Services and broken objects per namespace. If only is set, it skips all other namespaces.
-func listNamespaces(snapshot *model.Snapshot, checked findings, only string) []Namespace {
+// listNamespaces counts the Services and failures per namespace. If the command line has named a namespace, it skips
+// all others.
+func listNamespaces(g *graph) []Namespace {
 	byName := map[string]Namespace{}
-	// add counts one object. services is 1 for a Service, and 0 for any other kind.
-	add := func(name string, services int, h Health) {
-		n := byName[name]
-		if (only == "" || name == only) && (services > 0 || h.Broken) {
-			n.Name = name
-			n.ServiceCount += services
-			if h.Broken {
-				n.BrokenCount++
-			}
+	for s := range g.snapshot.Services() {
+		n := byName[s.Name.Namespace]
+		n.ServiceCount++
+		byName[s.Name.Namespace] = n
+	}
+
+	for _, p := range g.problems {
+		if p.Outcome != Fails {
+			continue
+		}
+		for name := range p.namespaces {
+			n := byName[name]
+			n.FailureCount++
 			byName[name] = n
 		}
 	}
 
-	for s := range snapshot.Services() {
-		add(s.Name.Namespace, 1, checked.serviceHealth(s))
+	namespaces := []Namespace{}
+	for name, n := range byName {
+		if only := g.filter.fixedNamespace; only == "" || name == only {
+			n.Name = name
+			namespaces = append(namespaces, n)
+		}
 	}
-	for name, h := range checked.ingresses {
-		add(name.Namespace, 0, h)
-	}
-	for ref, h := range checked.otherKinds {
-		add(ref.Namespace, 0, h)
-	}
-
-	namespaces := slices.AppendSeq([]Namespace{}, maps.Values(byName))
 	slices.SortFunc(namespaces, func(a, b Namespace) int { return cmp.Compare(a.Name, b.Name) })
 	return namespaces
 }
@@ -246,10 +257,16 @@ func (s *server) addNodes(out *State, snapshot *model.Snapshot) {
 		}
 	}
 
+	var silent []string
+	if s.SilentNodes != nil {
+		silent = s.SilentNodes()
+	}
+
 	if last := s.agentStatus.last.Load(); last != nil && last.err != nil {
 		out.NotChecked = append(out.NotChecked, "the status of minato's pods: "+last.err.Error())
 	} else if last != nil {
 		byNode = last.value.Components
+		silent = last.value.SilentNodes
 		out.NotChecked = append(out.NotChecked, last.value.NotChecked...)
 	}
 
@@ -260,6 +277,7 @@ func (s *server) addNodes(out *State, snapshot *model.Snapshot) {
 			Name:       n.Name,
 			Addrs:      append([]netip.Addr{}, n.Addrs...),
 			Ready:      n.Ready,
+			IsSilent:   slices.Contains(silent, n.Name),
 			Components: append([]Component{}, byNode[n.Name]...),
 		})
 	}

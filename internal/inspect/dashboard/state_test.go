@@ -142,7 +142,7 @@ func TestChecksRunOnlyForOpenPagesAndOnceForAll(t *testing.T) {
 		want  int32 // in 100 seconds
 	}{
 		{"no page", 0, true, 0},
-		{"a quiet cluster", 1, false, 4},
+		{"a quiet cluster", 1, false, 5},
 		{"a busy cluster", 1, true, 100},
 		{"a busy cluster with five pages", 5, true, 100},
 	} {

@@ -70,6 +70,14 @@ func (r *throttledReader[T]) refresh(ctx context.Context, revision uint64) {
 	})
 }
 
+// lastValue returns the result of the last read, or the zero value before the first.
+func (r *throttledReader[T]) lastValue() (value T) {
+	if last := r.last.Load(); last != nil {
+		return last.value
+	}
+	return value
+}
+
 func (r *throttledReader[T]) lastError() error {
 	if last := r.last.Load(); last != nil {
 		return last.err

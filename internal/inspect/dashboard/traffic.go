@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"maps"
 	"net/netip"
 	"slices"
@@ -27,53 +28,31 @@ const (
 	// maxFlowsBetweenListings limits the connections remembered from one listing of conntrack to the next. It applies
 	// separately to new connections and to unanswered TCP handshakes.
 	maxFlowsBetweenListings = 5000
+	// maxKnownConnections limits the connections that are remembered to tell new ones from old ones.
+	maxKnownConnections = 500_000
 
-	linkTTL      = 10 * time.Minute // how long a link is kept after its last connection
-	maxDenialAge = time.Minute      // an older NetworkPolicy denial may be fixed by now, so it is only doubtful
+	linkTTL = 10 * time.Minute // how long a link is kept after its last connection
 )
 
-// errNoFlows is returned by Config.Flows if the cluster has no agents to report connections.
-var errNoFlows = errors.New("the cluster has no agents")
+// notOpenStates are the conntrack states of TCP connections that have not begun, or are over.
+var notOpenStates = []string{"syn sent", "last ack", "time wait", "close"}
 
-// linkKey identifies the connections from one workload to one port.
-type linkKey struct {
-	from model.ObjectRef
-	// to is the destination Service. For a denied connection to an address outside any Service, it is the workload at that
-	// address.
-	to       model.ObjectRef
-	port     uint16 // a NodePort, or a port of the destination
-	protocol string
-}
-
-// link summarizes the connections from one workload to one port. Its counters are from the most recent conntrack
-// listing that had such a connection.
-type link struct {
-	linkKey
-	sampleSource    string         // source of a sample connection, preferably a failing one
-	sampleDest      netip.AddrPort // destination of the sample connection
-	isExternal      bool           // sampleDest is not a ClusterIP
-	connectionCount int
-	unansweredCount int
-	deniedPackets   uint64
-	deniedAt        time.Time // when deniedPackets last increased
-	recheckedAt     time.Time // when recheckDenials last evaluated the policies
-	isAllowedNow    bool      // the policies allowed the connection at that recheck
-	seenAt          time.Time
-}
-
-func (l *link) isFailing() bool { return l.deniedPackets > 0 || l.unansweredCount > 0 }
+// errNoAgents is returned by Config.Flows and Config.Observe if the cluster has no pods of minato to ask.
+var errNoAgents = errors.New("the cluster has no agents")
 
 // traffic holds the recorded connections between workloads.
 type traffic struct {
-	listedAt         time.Time
 	hasListedFlows   bool // the nodes have reported their connections at least once
 	links            []link
 	workloads        map[string]model.ObjectRef // by "namespace/name" of the pod
 	incompleteReason string                     // why connections may be missing
 }
 
-// handshakeKey identifies a TCP connection whose SYN has not been answered yet.
-type handshakeKey struct{ client, frontend netip.AddrPort }
+// connectionKey identifies a connection.
+type connectionKey struct {
+	client, frontend netip.AddrPort
+	protocol         string
+}
 
 // recorder aggregates connections into links, one per client workload and destination port. Its memory does not grow
 // with the number of connections.
@@ -83,7 +62,10 @@ type recorder struct {
 
 	// Only readTraffic uses these fields, and throttledReader never runs it concurrently.
 	links             map[linkKey]*link
-	pendingHandshakes map[handshakeKey]bool
+	clock             readingClock
+	hashSeed          maphash.Seed
+	knownConnections  map[uint64]bool        // the hashed keys of the connections in the previous listing
+	pendingHandshakes map[connectionKey]bool // the unanswered SYNs; true once they are counted as failures
 	previousClients   map[netip.Addr]client
 	hasListedFlows    bool
 
@@ -161,11 +143,16 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 	r.missedEvents = false
 	r.mu.Unlock()
 
+	if r.hashSeed == (maphash.Seed{}) {
+		r.hashSeed = maphash.MakeSeed()
+	}
+
 	var podsErr error
 	counter := &linkCounter{
 		recorder:          r,
 		currentLinks:      map[linkKey]*link{},
-		openHandshakes:    map[handshakeKey]bool{},
+		connections:       map[uint64]bool{},
+		openHandshakes:    map[connectionKey]bool{},
 		missedConnections: missed,
 		clients: sync.OnceValue(func() *clientIndex { // lazy, so that pods are listed only if there are connections
 			var pods []model.Pod
@@ -179,7 +166,7 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 	}
 
 	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.OutputJSON}, &flowDecoder{yield: counter.countFlow})
-	if errors.Is(err, errNoFlows) {
+	if errors.Is(err, errNoAgents) {
 		r.links = nil
 		r.hasListedFlows = false
 		return traffic{}, nil
@@ -191,8 +178,10 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 
 	r.hasListedFlows = r.hasListedFlows || err == nil || len(counter.currentLinks) > 0
 	r.pendingHandshakes = counter.openHandshakes
-	result := traffic{listedAt: time.Now(), hasListedFlows: r.hasListedFlows}
-	r.mergeLinks(counter, result.listedAt)
+	r.knownConnections = counter.connections
+	result := traffic{hasListedFlows: r.hasListedFlows}
+	now := time.Now()
+	r.mergeLinks(counter, now)
 	if len(r.links) > 0 {
 		index := counter.clients()
 		result.workloads = index.workloads
@@ -202,7 +191,7 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 			l.sampleSource = index.runningSource(client{workload: l.from, explainFrom: l.sampleSource})
 		}
 
-		r.recheckDenials(ctx, result.listedAt)
+		r.diagnoseFailures(ctx, now)
 		for _, l := range r.links {
 			result.links = append(result.links, *l)
 		}
@@ -221,51 +210,45 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 	return result, nil
 }
 
-// mergeLinks replaces the recorded links with the newly counted ones. Links that are missing from the new listing are
-// kept for linkTTL, newest first, as long as there is room.
+// mergeLinks replaces the recorded links with the newly counted ones, and extends their histories. Links that are
+// missing from the new listing are kept for linkTTL, newest first, as long as there is room.
 func (r *recorder) mergeLinks(counter *linkCounter, now time.Time) {
+	span := r.clock.tick(now)
 	for key, l := range counter.currentLinks {
-		l.seenAt, l.deniedAt = now, now
-		// If no more packets were denied since the previous listing, carry over the link's denial state.
-		if old := r.links[key]; old != nil && l.deniedPackets <= old.deniedPackets {
-			l.deniedAt = old.deniedAt
-			l.recheckedAt = old.recheckedAt
-			l.isAllowedNow = old.isAllowedNow && l.deniedPackets > 0
-		}
+		l.seenAt = now
+		l.continueFrom(r.links[key], now, span)
 	}
 
 	newestFirst := slices.SortedFunc(maps.Values(r.links), func(a, b *link) int { return b.seenAt.Compare(a.seenAt) })
 	for _, old := range newestFirst {
 		expired := now.Sub(old.seenAt) >= linkTTL
 		if counter.currentLinks[old.linkKey] == nil && !expired && len(counter.currentLinks) < MaxLinks {
-			old.connectionCount = old.unansweredCount // the connections are closed now; keep only the failed ones
+			old.connectionCount = 0
+			old.record(sample{at: now, span: span})
 			counter.currentLinks[old.linkKey] = old
 		}
 	}
 	r.links = counter.currentLinks
 }
 
-// recheckDenials finds out whether NetworkPolicies have been changed to allow links that they denied earlier. Each call
-// evaluates only a few links, starting with the least recently checked.
-func (r *recorder) recheckDenials(ctx context.Context, now time.Time) {
-	const maxRechecks = 4
+// diagnoseFailures asks explain why the connections of links fail. Each call explains only a few links, starting with
+// the least recently explained.
+func (r *recorder) diagnoseFailures(ctx context.Context, now time.Time) {
+	const maxExplanations = 4
 
-	// Skip links that are not denied, that were denied again just now, or whose client workload has no pod left.
-	due := slices.DeleteFunc(slices.Collect(maps.Values(r.links)),
-		func(l *link) bool {
-			return l.deniedPackets == 0 || l.isAllowedNow || l.deniedAt == now || l.sampleSource == ""
-		})
-	slices.SortFunc(due, func(a, b *link) int { return a.recheckedAt.Compare(b.recheckedAt) })
+	// Skip the links whose client workload has no pod left.
+	due := slices.DeleteFunc(slices.Collect(maps.Values(r.links)), func(l *link) bool {
+		return !l.hasFailures() || l.sampleSource == ""
+	})
+	slices.SortFunc(due, func(a, b *link) int { return a.diagnosis.at.Compare(b.diagnosis.at) })
 
-	for _, l := range due[:min(len(due), maxRechecks)] {
-		answer, err := r.Explain(ctx, explain.Query{To: l.sampleDest.String(), From: l.sampleSource, Protocol: l.protocol})
-		policies := cmp.Or(answer.NetworkPolicies, new(explain.PolicyReport))
-		notAllowed := func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }
-		delivered := err == nil && answer.Verdict == explain.Delivered
-
-		l.recheckedAt = now
-		l.isAllowedNow = delivered && !slices.ContainsFunc(policies.Decisions, notAllowed)
-		if l.isAllowedNow && r.onDenialResolved != nil {
+	for _, l := range due[:min(len(due), maxExplanations)] {
+		l.diagnosis.at = now
+		result, err := r.Explain(ctx, explain.Query{To: l.sampleDest.String(), From: l.sampleSource, Protocol: l.protocol})
+		if err != nil {
+			continue
+		}
+		if resolved := l.applyExplanation(result, now); resolved && r.onDenialResolved != nil {
 			r.onDenialResolved()
 		}
 	}
@@ -276,7 +259,8 @@ type linkCounter struct {
 	*recorder
 	clients           func() *clientIndex
 	currentLinks      map[linkKey]*link
-	openHandshakes    map[handshakeKey]bool
+	connections       map[uint64]bool
+	openHandshakes    map[connectionKey]bool
 	missedConnections bool
 	backendPorts      flows.ServicePorts // nil until the first denial
 }
@@ -291,17 +275,19 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 
 	key := linkKey{to: serviceRef(explain.ParseObjectName(f.Service)), port: f.Frontend.Port(), protocol: f.Protocol}
 	addr := f.Frontend
-	unanswered := false
 	if denied {
 		key = c.denialTarget(f)
 		addr = f.Backend
-	} else if f.State == "syn sent" && f.Event == "" {
-		// The flow comes from a listing, since it has no Event. If the previous listing also had this connection in the state
-		// "syn sent", its SYN is unanswered.
-		handshake := handshakeKey{f.Client, f.Frontend}
-		unanswered = c.pendingHandshakes[handshake]
-		if len(c.openHandshakes) < maxFlowsBetweenListings {
-			c.openHandshakes[handshake] = true
+	}
+
+	// Count listed connections only. A flow with an Event comes from the watch, and the listing may have it too.
+	var isNew, unanswered, newlyUnanswered bool
+	isListed := !denied && f.Event == ""
+	if isListed {
+		connection := connectionKey{f.Client, f.Frontend, f.Protocol}
+		isNew = c.noteConnection(connection)
+		if f.State == "syn sent" {
+			unanswered, newlyUnanswered = c.noteHandshake(connection)
 		}
 	}
 
@@ -322,23 +308,48 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 
 	// Each link keeps one sample connection, which the page explains on a click. Prefer a failing connection. Break ties
 	// by the source's name, so that the order of the listing does not matter.
-	firstFailure := fails && !l.isFailing()
-	sortsFirst := fails == l.isFailing() && from.explainFrom < l.sampleSource
+	firstFailure := fails && !l.sampleFails
+	sortsFirst := fails == l.sampleFails && from.explainFrom < l.sampleSource
 	if l.sampleSource == "" || firstFailure || sortsFirst {
 		l.sampleSource = from.explainFrom
 		l.sampleDest = addr
+		l.sampleFails = fails
 		l.isExternal = !denied && f.Kind != model.ClusterIP.String()
 	}
 
-	switch {
-	case denied:
-		l.deniedPackets += f.Packets
-	case unanswered:
-		l.connectionCount++
-		l.unansweredCount++
-	case f.Event == "": // count listed connections only: one from the watch may be closed by now
+	l.deniedPackets += f.Packets
+	if isListed && !slices.Contains(notOpenStates, f.State) {
 		l.connectionCount++
 	}
+	if isNew {
+		l.newConnections++
+	}
+	if newlyUnanswered {
+		l.newlyUnanswered++
+	}
+}
+
+// noteConnection remembers a connection for the next listing, and reports whether the previous one lacked it.
+func (c *linkCounter) noteConnection(key connectionKey) (isNew bool) {
+	if len(c.connections) == maxKnownConnections {
+		c.missedConnections = true
+		return false
+	}
+
+	hash := maphash.Comparable(c.hashSeed, key)
+	isNew = !c.knownConnections[hash] && !c.connections[hash]
+	c.connections[hash] = true
+	return isNew
+}
+
+// noteHandshake remembers a connection in the state "syn sent". Its SYN is unanswered if the previous listing had it in
+// that state too. It stays listed for minutes after the client has given up, but counts as a failure only once.
+func (c *linkCounter) noteHandshake(key connectionKey) (unanswered, isNew bool) {
+	counted, unanswered := c.pendingHandshakes[key]
+	if len(c.openHandshakes) < maxFlowsBetweenListings {
+		c.openHandshakes[key] = unanswered
+	}
+	return unanswered, unanswered && !counted
 }
 
 // denialTarget returns the destination of a denied connection. A denial has only the address after DNAT, so the Service

@@ -18,6 +18,8 @@ func (c control) dashboardHandler() http.Handler {
 		NodeLocalServices: c.NodeLocalServices,
 		Explain:           c.explainQuery,
 		Flows:             c.handleFlows,
+		Observe:           c.observe,
+		SilentNodes:       func() []string { return c.Fleet.ReachableNode().View.Current().DeadNodes() },
 		Check:             func(ctx context.Context) (check.Report, error) { return c.runChecks(ctx, "") },
 		Pods: func(ctx context.Context) ([]model.Pod, error) {
 			api := c.NewPodLookup(ctx)

@@ -1,35 +1,55 @@
+// @ts-check
 // The page draws the state whenever it changes, and keeps the question that the user has chosen. The chosen source and
 // destination are kept by key, not by element, so they survive a redraw.
-import { $, byKey, count, curve, el, fill, note, say } from "./dom.js";
+import { $, byKey, curve, el, field, fill, note, say } from "./dom.js";
 import { bounds, drawClients, drawLists, owner } from "./lists.js";
-import { drawMap, questionOf } from "./map.js";
+import { drawMap, itemOf, keyOfProblem } from "./map.js";
+import { drawProblems, showHeadline } from "./problems.js";
+import { follow, get, oneAtATime } from "./server.js";
+import { reveal } from "./viewport.js";
 import { showAnswer } from "./way.js";
 
-const typingPause = 200, podsInterval = 3000, retryPause = 2000; // milliseconds
-let state = null, clients = { pods: [], matching: 0 }, chosen = {}, answer = null, stream = null;
-let namespace = new URLSearchParams(location.hash.slice(1)).get("namespace") ?? "", search = "";
+/** @import { ClientPods, Explanation, Namespace, State } from "./types.js" */
+/**
+ * @typedef {object} Thing A source or a destination; see thing in lists.js.
+ * @property {string} [key]
+ * @property {string} [from]
+ * @property {string} [to]
+ * @property {string} [lan]
+ * @property {string} [node]
+ * @property {string} [namespace]
+ */
 
-// connect follows the state. A hidden page does not, so that the server checks nothing for it.
+const typingPause = 200; // milliseconds
+const podsInterval = 3000;
+
+/** @type {State | undefined} */
+let state;
+/** @type {ClientPods} */
+let clients = { pods: [], matching: 0 };
+/** @type {{key?: string, from?: Thing, to?: Thing}} key is set for a box or an edge of the map. */
+let chosen = {};
+/** @type {Explanation | undefined} */
+let answer;
+let namespace = new URLSearchParams(location.hash.slice(1)).get("namespace") ?? "";
+let focus = ""; // the ID of the box that the map shows with its neighbors only
+let filterOfState = { text: "", focus: "" };
+
 function connect() {
-  stream?.close();
-  if (document.hidden) return;
-  const text = $("text").value;
-  const own = stream = new EventSource("events?" + new URLSearchParams({ text, in: namespace }));
-  own.onmessage = message => {
-    [state, search] = [JSON.parse(message.data), text];
+  const filter = { text: field("text").value, focus };
+  follow({ ...filter, in: namespace }, next => {
+    [state, filterOfState] = [next, filter];
+    showOutage(next.outage && `The cluster's API does not answer, so this is the last known state: ${next.outage}`);
+    drawProblems(next);
     draw();
-    summarize();
     explain();
-  };
-  own.onerror = () => {
+  }, () => {
     showOutage("The connection to minato is lost; trying again. This is the last known state.");
-    say("summary", "not connected", "bad");
-    own.close(); // a browser gives up after an error status, as during a restart of minato
-    setTimeout(() => stream === own && connect(), retryPause);
-  };
+    showHeadline("unknown", "Not connected", "");
+  });
 }
 
-function showOutage(text) {
+function showOutage(text = "") {
   note("outage", text);
   document.body.classList.toggle("stale", !!text);
 }
@@ -37,212 +57,273 @@ function showOutage(text) {
 function draw() {
   if (!state) return;
   say("instance", state.instance);
-  drawNamespaces();
-  drawMap(state, search, chosen.key);
+  drawNamespaces(state);
+  drawMap(state, filterOfState, chosen.key);
   drawLists(state, chosenService());
   drawClients(clients, state.remote);
+  drawChoice(state);
   mark();
 }
 
-// drawNamespaces fills the chooser. It has no other choice if the command has named a namespace.
-function drawNamespaces() {
-  const current = state.namespace ?? "", { fixed } = state;
-  const all = state.namespaces.some(n => n.name === current) || !current ? state.namespaces
-    : [{ name: current, services: 0 }, ...state.namespaces];
-  const option = n =>
-    el("option", { value: n.name }, `${n.name} (${n.services})${n.broken ? ` ✕ ${n.broken}` : ""}`);
+/**
+ * drawNamespaces fills the chooser. It has no other choice if the command has named a namespace.
+ * @param {State} state
+ */
+function drawNamespaces({ namespace: current = "", namespaces, fixed }) {
+  const isListed = !current || namespaces.some(n => n.name === current);
+  const all = isListed ? namespaces : [{ name: current, services: 0 }, ...namespaces];
+  /** @param {Namespace} n */
+  const option = n => el("option", { value: n.name }, `${n.name} (${n.services})${n.broken ? ` ✕ ${n.broken}` : ""}`);
+
   fill($("namespace"), [...fixed ? [] : [el("option", { value: "" }, "all")], ...all.map(option)]);
-  $("namespace").value = fixed ? current : namespace;
+  field("namespace").value = fixed ? current : namespace;
+}
+
+/**
+ * drawChoice describes the chosen box or edge, and offers to focus on it.
+ * @param {State} state
+ */
+function drawChoice({ problems }) {
+  const item = itemOf(chosen.key ?? "");
+  note("choice", item?.description ?? "");
+
+  // explain knows the configuration, but not the traffic. So a connection that it finds delivered may still fail.
+  const problem = answer?.verdict === "delivered" && problems.find(p => p.id === item?.problem);
+  note("seen", problem ? `The path below is open, but ${problem.cause}.` : "");
+
+  const canFocus = item && item.box !== focus;
+  $("focus").hidden = !canFocus;
+  $("unfocus").hidden = !focus;
+  if (canFocus) say("focus", `Focus on ${item.box.replace(/.*[ /]/, "")}`);
 }
 
 const chosenService = () => answer?.backendService ?? chosen.to?.key?.match(/^service\/(.*)/)?.[1];
 
-function summarize() {
-  const all = [...state.cluster, ...state.nodes.flatMap(n => n.components)];
-  const failing = all.filter(c => c.error).length, behind = all.filter(c => c.behind).length;
-  const away = state.nodes.filter(n => !n.ready).length;
-  const parts = [
-    `${count(state.total, "Service")} on ${count(state.nodes.length, "node")}`,
-    state.checked ? `${state.broken || "none"} broken` : "not checked yet",
-    away && `${count(away, "node")} not ready`, failing && `${count(failing, "component")} failing`,
-    behind && `${behind} behind`, all.length && !failing && !behind && !away && "all applied",
-  ];
-  say("summary", parts.filter(Boolean).join(" · "),
-    state.broken || failing || away || state.outage ? "bad" : behind || !state.checked ? "warn" : "good");
-  showOutage(state.outage ? `The cluster's API does not answer, so this is the last known state: ${state.outage}` : "");
-}
-
-// oneAtATime returns a function that runs work. Calls during a run cause one more run after it, so a cluster that
-// changes faster than the server answers causes no queue of requests.
-function oneAtATime(work) {
-  let running = false, wanted = false;
-  return async () => {
-    wanted = true;
-    if (running) return;
-    running = true;
-    try {
-      while (wanted) {
-        wanted = false;
-        await work();
-      }
-    } finally {
-      running = false;
-    }
-  };
-}
-
-// get returns the server's JSON, or an object with the field error.
-async function get(url) {
-  try {
-    const response = await fetch(url);
-    return response.ok ? await response.json() : { error: await response.text() };
-  } catch {
-    return { error: "minato does not answer" };
-  }
-}
-
 const findPods = oneAtATime(async () => {
-  if (document.hidden) return;
-  const found = await get("pods?" + new URLSearchParams({ text: $("pod").value, in: namespace }));
-  clients = { pods: clients.pods, matching: clients.matching, ...found };
+  if (document.hidden || $("lists").hidden) return;
+
+  /** @type {{value?: ClientPods, error?: string}} */
+  const { value, error } = await get("pods?" + new URLSearchParams({ text: field("pod").value, in: namespace }));
+  clients = value ?? { ...clients, error };
   drawClients(clients, state?.remote);
   mark();
 });
 
-// question returns the query for the chosen things. Without a source, an Ingress is asked from outside, and everything
-// else from any pod of its namespace.
+/**
+ * question returns the query for the chosen things. Without a source, an Ingress is asked from outside, and everything
+ * else from any pod of its namespace.
+ */
 function question() {
   const from = chosen.from?.from ?? (chosen.to?.key?.startsWith("ingress/") ? "lan" : "");
-  const kind = from.split("/")[0], to = (kind === "lan" || kind === "node") && chosen.to?.[kind] || chosen.to?.to;
-  return { from, to: to ?? "", namespace: chosen.to?.namespace ?? "", protocol: $("protocol").value };
+  const kind = from.split("/")[0];
+  const to = ((kind === "lan" || kind === "node") && chosen.to?.[kind]) || chosen.to?.to;
+  return { from, to: to ?? "", namespace: chosen.to?.namespace ?? "", protocol: field("protocol").value };
 }
 
 const query = () => String(new URLSearchParams(question()));
 
 const explain = oneAtATime(async () => {
   if (!chosen.to) return;
-  const asked = query(), got = await get("explain?" + asked);
+
+  const asked = query();
+  /** @type {{value?: Explanation, error?: string}} */
+  const { value, error } = await get("explain?" + asked);
   if (asked !== query()) return;
-  answer = got.error === undefined ? got : null;
-  if (answer) showAnswer(answer, answer.doubtful ? "warn" : answer.verdict === "delivered" ? "good" : "bad");
-  else showAnswer({ verdict: "cannot explain this", text: got.error }, "bad");
+
+  answer = value;
+  if (!value) showAnswer({ verdict: "cannot explain this", text: error }, "bad");
+  else if (value.doubtful) showAnswer(value, "warn");
+  else showAnswer(value, value.verdict === "delivered" ? "good" : "bad");
   draw();
 });
 
-// choose makes a thing the source or the destination. A pod can be either: it becomes the destination if there is only
-// a source, and otherwise the source.
+/**
+ * choose makes a thing the source or the destination. A pod can be either: it becomes the destination if there is only
+ * a source, and otherwise the source.
+ * @param {Thing} thing
+ */
 function choose(thing) {
   if (chosen.key) dropChoice();
-  if (!thing.from || thing.to && chosen.from && !chosen.to && chosen.from.key !== thing.key) chosen.to = thing;
+
+  const awaitsDestination = chosen.from && !chosen.to && chosen.from.key !== thing.key;
+  if (!thing.from || (thing.to && awaitsDestination)) chosen.to = thing;
   else if (thing.to && chosen.from) chosen = { from: thing };
   else chosen.from = thing;
   ask();
 }
 
-// chooseOnMap asks the question of a box or an edge.
+/**
+ * chooseOnMap asks the question of a box or an edge. Some boxes, such as that of a node, have none.
+ * @param {string} key
+ */
 function chooseOnMap(key) {
-  const { from, to, namespace, protocol = "" } = questionOf(key);
-  chosen = { key, from: from && { from }, to: { to, namespace } };
-  $("protocol").value = protocol;
+  const { from, to, namespace, protocol = "" } = itemOf(key)?.question ?? {};
+  chosen = { key, from: from ? { from } : undefined, to: to ? { to, namespace } : undefined };
+  field("protocol").value = protocol;
   ask();
 }
 
-// dropChoice forgets the question, with the protocol if the map has set it.
+/**
+ * chooseProblem shows a problem on the map. If the map has left it out, the map is focused on it.
+ * @param {string} id
+ */
+function chooseProblem(id) {
+  const problem = state?.problems.find(p => p.id === id);
+  if (!problem) return;
+
+  showView("map");
+  const item = itemOf(keyOfProblem(problem));
+  if (!item) return setFocus(problem.box);
+
+  reveal(item.area);
+  chooseOnMap(keyOfProblem(problem));
+}
+
+/** @param {string} box */
+function setFocus(box) {
+  focus = box;
+  connect();
+}
+
+/** dropChoice forgets the question, with the protocol if the map has set it. */
 function dropChoice() {
-  if (chosen.key) $("protocol").value = "";
+  if (chosen.key) field("protocol").value = "";
   chosen = {};
 }
 
 function clear() {
   dropChoice();
   ask();
+  $("panel").scrollTop = 0;
 }
 
+/** @param {string} view "map" or "lists" */
 function showView(view) {
   for (const id of ["map", "lists"]) {
     $(id).hidden = id !== view;
-    $("show-" + id).setAttribute("aria-pressed", id === view);
+    $("show-" + id).setAttribute("aria-pressed", String(id === view));
   }
-  $("how").textContent = $(view).dataset.how;
+  $("how").textContent = $(view).dataset.how ?? "";
+  findPods();
   drawLines();
 }
 
 function ask() {
-  document.querySelector("aside").scrollTop = 0;
-  $("clear").hidden = !chosen.from && !chosen.to;
-  ({ from: $("from").value, to: $("to").value } = question());
-  answer = null;
+  const { from, to } = question();
+  field("from").value = from;
+  field("to").value = to;
+
+  const isAsking = !!(chosen.from || chosen.to);
+  $("clear").hidden = !isAsking && !chosen.key;
+  $("explain").toggleAttribute("data-open", isAsking);
+  if (isAsking) $("panel").scrollTop = $("explain").offsetTop;
+
+  answer = undefined;
   showAnswer({ verdict: chosen.to ? "asking…" : chosen.from ? "now choose the destination" : "" });
   draw();
   explain();
 }
 
-// mark highlights the chosen things and the backends that the connection can reach, and draws the lines to them.
+/** mark highlights the chosen things and the backends that the connection can reach, and draws the lines to them. */
 function mark() {
   const reached = new Set(answer?.addrs);
-  for (const b of document.querySelectorAll(".thing")) {
-    b.setAttribute("aria-pressed", b.dataset.key === chosen.from?.key || b.dataset.key === chosen.to?.key);
-    b.toggleAttribute("data-reached", !!b.dataset.addrs?.split(" ").some(a => reached.has(a)));
+  for (const thing of /** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll(".thing"))) {
+    const { key, addrs = "" } = thing.dataset;
+    thing.setAttribute("aria-pressed", String(key === chosen.from?.key || key === chosen.to?.key));
+    thing.toggleAttribute("data-reached", addrs.split(" ").some(a => reached.has(a)));
   }
   drawLines();
 }
 
-// drawLines joins the chosen Service to its endpoints, if they fit on one screen with it.
+/** drawLines joins the chosen Service to its endpoints, if they fit on one screen with it. */
 function drawLines() {
-  const name = chosenService(), from = byKey("service/" + name), paths = [];
+  const name = chosenService();
+  const service = state?.services.find(s => `${s.namespace}/${s.name}` === name);
+  const from = byKey("service/" + name)?.getBoundingClientRect();
   const origin = $("columns").getBoundingClientRect();
-  const service = $("columns").contains(from) && state.services.find(s => `${s.namespace}/${s.name}` === name);
-  for (const b of service?.backends ?? []) {
-    const a = from.getBoundingClientRect(), to = byKey("backend/" + owner(b)), z = to?.getBoundingClientRect();
-    if (!z || Math.abs(z.top - a.top) > innerHeight) continue;
-    const x1 = a.right - origin.left, y1 = a.top + a.height / 2 - origin.top;
+
+  const paths = [];
+  for (const backend of service?.backends ?? []) {
+    const tile = byKey("backend/" + owner(backend));
+    const to = tile?.getBoundingClientRect();
+    const node = tile?.closest(".node")?.getBoundingClientRect();
+    if (!from || !to || !node || Math.abs(to.top - from.top) > innerHeight) continue;
+
     // The line ends at the node, so that it crosses no other endpoint.
-    const x2 = to.closest(".node").getBoundingClientRect().left - origin.left, y2 = z.top + z.height / 2 - origin.top;
-    const bend = (x2 - x1) / 2;
-    paths.push(curve(`M${x1} ${y1} C${x1 + bend} ${y1} ${x2 - bend} ${y2} ${x2} ${y2}`, b.state.split(" ")[0]));
+    const [x1, y1] = [from.right - origin.left, from.top + from.height / 2 - origin.top];
+    const [x2, y2] = [node.left - origin.left, to.top + to.height / 2 - origin.top];
+    const bend = (x1 + x2) / 2;
+    paths.push(curve(`M${x1} ${y1} C${bend} ${y1} ${bend} ${y2} ${x2} ${y2}`, backend.state.split(" ")[0]));
   }
   $("lines").replaceChildren(...paths);
 }
 
+/**
+ * @param {string} id
+ * @param {() => void} action
+ */
 function afterTyping(id, action) {
-  let timer;
+  let timer = 0;
   $(id).addEventListener("input", () => {
     clearTimeout(timer);
     timer = setTimeout(action, typingPause);
   });
 }
 
-addEventListener("click", event => {
-  const button = event.target.closest("[data-key]")?.dataset;
-  if (button?.more) {
-    bounds[button.more] += 30;
+addEventListener("click", ({ target }) => {
+  const button = target instanceof Element && /** @type {HTMLElement | null} */ (target.closest("[data-key]"));
+  if (!button) return;
+
+  const { key = "", more, problem, from, to } = button.dataset;
+  if (more) {
+    bounds[/** @type {keyof bounds} */ (more)] += 30;
     draw();
-  } else if (button && questionOf(button.key)) chooseOnMap(button.key);
-  else if (button?.from || button?.to) choose({ ...button });
+  } else if (problem) {
+    chooseProblem(problem);
+  } else if (itemOf(key)) {
+    chooseOnMap(key);
+  } else if (from || to) {
+    choose({ ...button.dataset });
+  }
 });
-for (const view of ["map", "lists"]) $("show-" + view).addEventListener("click", () => showView(view));
+
 $("namespace").addEventListener("change", () => {
-  namespace = $("namespace").value;
+  namespace = field("namespace").value;
   history.replaceState(null, "", "#" + (namespace && new URLSearchParams({ namespace })));
-  connect();
+  setFocus("");
   findPods();
 });
-$("clear").addEventListener("click", clear);
-$("skip").addEventListener("click", () => $("from").focus());
+
 $("question").addEventListener("submit", event => {
   event.preventDefault();
-  const from = $("from").value.trim(), to = $("to").value.trim();
+  const from = field("from").value.trim();
+  const to = field("to").value.trim();
   chosen = { from: from ? { from } : undefined, to: to ? { to, namespace: chosen.to?.namespace } : undefined };
   ask();
 });
-$("protocol").addEventListener("change", () => $("question").requestSubmit());
-addEventListener("keydown", event => event.key === "Escape" && clear());
+
+addEventListener("keydown", event => {
+  if (event.key !== "Escape") return;
+  if (focus && !chosen.key) setFocus("");
+  clear();
+});
+
+// Each of these buttons hides itself, so it hands the keyboard's focus to the map.
+for (const id of ["focus", "unfocus"]) {
+  $(id).addEventListener("click", () => {
+    setFocus(id === "focus" ? itemOf(chosen.key ?? "")?.box ?? "" : "");
+    $("sheet").focus({ preventScroll: true });
+  });
+}
+
+for (const view of ["map", "lists"]) $("show-" + view).addEventListener("click", () => showView(view));
+$("clear").addEventListener("click", clear);
+$("protocol").addEventListener("change", () => /** @type {HTMLFormElement} */ ($("question")).requestSubmit());
 addEventListener("resize", drawLines);
 document.addEventListener("toggle", drawLines, true);
 document.addEventListener("visibilitychange", connect);
-afterTyping("text", connect);
+afterTyping("text", () => setFocus(""));
 afterTyping("pod", findPods);
 setInterval(findPods, podsInterval);
 showView("map");
-findPods();
 connect();

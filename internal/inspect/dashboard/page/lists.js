@@ -2,7 +2,7 @@
 import { $, count, el, fill, note, plain, prose } from "./dom.js";
 
 // bounds has the number of items that each list shows. Its button "show more" raises it.
-export const bounds = { broken: 8, ingresses: 4, services: 30, nodes: 6 };
+export const bounds = { ingresses: 4, services: 30, nodes: 6 };
 const maxEndpointsOfNode = 6, maxCauses = 3;
 const alphabet = new Intl.Collator("en", { numeric: true }); // node2 before node10
 
@@ -24,13 +24,10 @@ function bounded(id, all, item) {
 
 // drawLists draws the state. The endpoints of the Service named by chosen are shown before all others.
 export function drawLists(state, chosen) {
-  const broken = [...state.services, ...state.ingresses].filter(o => o.broken).sort((a, b) => a.rank - b.rank);
-  const ingresses = state.ingresses.filter(i => !i.broken), services = state.services.filter(s => !s.broken);
+  const { services, ingresses } = state;
   const item = o => o.routes ? ingressItem(o) : el("li", {}, serviceThing(o, state));
-  fill($("broken"), bounded("broken", broken, item));
   fill($("ingresses"), bounded("ingresses", ingresses, item));
   fill($("services"), bounded("services", services, item));
-  $("broken-part").hidden = !broken.length;
   $("ingresses-title").textContent = hasGateways(state) ? "Ingresses, Gateways and routes" : "Ingresses";
   $("ingresses-part").hidden = !ingresses.length;
   note("more", unlisted(state));
@@ -48,8 +45,6 @@ export function drawLists(state, chosen) {
 
   fill($("cluster").tBodies[0], state.cluster.map(componentRow));
   $("cluster-part").hidden = !state.cluster.length;
-  fill($("limits"), state.notChecked.map(text => el("li", {}, ...prose(text))));
-  $("limits-part").hidden = !state.notChecked.length;
 }
 
 function unlisted(state) {
@@ -162,6 +157,7 @@ function endpointItem(b) {
 function nodeStatus(n) {
   const failing = n.components.find(c => c.error), behind = n.components.filter(c => c.behind);
   if (!n.ready) return { text: "not ready", kind: "bad" };
+  if (n.silent) return { text: "no heartbeats", kind: "bad" };
   if (failing) return { text: `${failing.name}: ${failing.error}`, kind: "bad" };
   if (behind.length) return { text: behind.map(c => c.name).join(", ") + " behind", kind: "warn" };
   return { text: n.components.length ? "all applied" : "", kind: "good" };
@@ -185,7 +181,7 @@ function componentRow(c) {
 }
 
 // drawClients draws the sources: the outside, and the pods that were found.
-export function drawClients({ pods, matching, error }, remote) {
+export function drawClients({ pods, matching, error = "" }, remote) {
   const outside = thing({ key: "lan", from: "lan" }, el("strong", {}, remote ? "outside" : "the LAN"),
     el("span", {}, remote ? "not in the cluster" : "the network around the nodes"));
   const pod = p => thing({ key: `pod/${p.namespace}/${p.name}`, from: `pod/${p.namespace}/${p.name}`,
@@ -194,5 +190,5 @@ export function drawClients({ pods, matching, error }, remote) {
   fill($("clients"), [outside, ...pods.map(pod)].map(button => el("li", {}, button)));
   const rest = matching - pods.length;
   const none = !matching && $("pod").value ? "No pod matches." : "";
-  note("more-clients", error ?? (rest ? `Search to see ${count(rest, "more pod")}.` : none));
+  note("more-clients", error || (rest ? `Search to see ${count(rest, "more pod")}.` : none));
 }

@@ -1,118 +1,330 @@
+// @ts-check
 // The map of who connects to whom. Boxes and edges are buttons, and each stands for a question.
 import { $, count, curve, el, fill, note, plain, shape } from "./dom.js";
-import { arrange, course } from "./layout.js";
+import { grid, Layout } from "./layout.js";
+import { left, outsideID, placeLabel, routeEdges, top } from "./routing.js";
+import { reveal, setContent, showStart } from "./viewport.js";
 
-const signs = { fails: "✕", doubtful: "!" }, order = ["fails", "doubtful", "passes"];
+/** @import { Box, Edge, Problem, Query, ServiceMap, State, Verdict } from "./types.js" */
+/** @import { Frame } from "./layout.js" */
+/** @import { Rectangle, Route } from "./routing.js" */
+/**
+ * @typedef {object} Item A box or an edge.
+ * @property {string} box The ID of the box, or of the edge's destination.
+ * @property {Query | undefined} question
+ * @property {string | undefined} problem The ID of its worst problem.
+ * @property {string} description
+ * @property {Rectangle} area
+ */
+
+export const signs = { fails: "✕", doubtful: "!", passes: "" };
+const order = ["fails", "doubtful", "passes"];
+/** @type {(a: Verdict, b: Verdict) => number} */
 const worstFirst = (a, b) => order.indexOf(a.outcome) - order.indexOf(b.outcome);
+/** @type {(e: {from: string, to: string}) => string} */
 const edgeKey = e => `edge/${e.from}>${e.to}`;
-let map = null, cells = new Map(), subject = "", questions = new Map(), chosenKey;
 
-// questionOf returns the question of a box or an edge.
-export const questionOf = key => questions.get(key);
+/** @type {State | undefined} */
+let drawn;
+let layout = new Layout(1);
+let subject = "";
+/** @type {Map<string, Item>} */
+let items = new Map();
+/** @type {string | undefined} */
+let chosenKey;
 
-// drawMap draws a state. The boxes are arranged anew only for another search, and when the first results arrive.
-export function drawMap(state, search, chosen) {
-  const now = JSON.stringify([state.namespace, search, state.map.basis, state.checked]);
-  ({ map } = state);
-  cells = arrange(map.edges, now === subject ? cells : new Map());
+/**
+ * itemOf returns the box or the edge with a key, if the map has it.
+ * @param {string} key
+ */
+export const itemOf = key => items.get(key);
+
+/**
+ * keyOfProblem returns the key of the edge or the box at which a problem is.
+ * @param {Problem} p
+ */
+export function keyOfProblem(p) {
+  const edge = edgeKey({ from: p.from ?? "", to: p.box });
+  return items.has(edge) ? edge : "box/" + p.box;
+}
+
+/**
+ * drawMap draws a state. The boxes are arranged anew only for another filter, and when the first readings are complete.
+ * @param {State} state
+ * @param {{text: string, focus: string}} filter
+ * @param {string | undefined} chosen
+ */
+export function drawMap(state, filter, chosen) {
+  const now = JSON.stringify([state.namespace, filter, state.coverage.loading]);
+  const isNew = now !== subject;
   [subject, chosenKey] = [now, chosen];
-  questions = new Map([...map.edges.map(e => [edgeKey(e), e.question]),
-    ...map.boxes.map(b => ["box/" + b.id, ask(b)])]);
-  note("basis", {
-    reading: "Asking the nodes for their connections…",
-    flows: "From flows: recent connections to Services.",
-    objects: "From the objects: paths from outside, and the calls that workloads are configured to make.",
-  }[map.basis]);
-  $("legend-observed").hidden = map.basis !== "flows";
-  note("map-problem", map.problem ? "Connections may be missing: " + map.problem : "");
-  const more = map.moreBoxes ? count(map.moreBoxes, "more box", "more boxes")
-    : map.moreEdges && count(map.moreEdges, "more arrow");
-  note("map-more", more ? `Failures first. Choose a namespace or use Find to see ${more}.`
-    : map.boxes.length ? "" : search ? "Nothing matches." : "There is no Service.");
-  paint();
+  if (state === drawn && !isNew) return highlight();
+
+  drawn = state;
+  describe(state.map, filter.text);
+  $("legend-observed").hidden = !state.map.edges.some(e => e.observed);
+  $("sheet").toggleAttribute("data-loading", !!state.coverage.loading);
+  if (isNew) rearrange();
+  else paint(state);
 }
 
-// ask returns the question of a box: that of a troubled connection to it, or its own, or that of its worst edge.
-function ask(box) {
-  const edges = map.edges.filter(e => e.to === box.id || e.from === box.id).sort(worstFirst);
-  const troubled = edges.find(e => e.to === box.id && e.outcome !== "passes");
-  return troubled?.question ?? box.question ?? edges[0]?.question;
+/** rearrange arranges all boxes anew. */
+function rearrange() {
+  layout = new Layout(Math.max(0.8, $("sheet").clientWidth / $("sheet").clientHeight || 1.3));
+  if (drawn) paint(drawn);
+  showStart();
 }
 
-function paint() {
-  if (!map || !$("map").clientWidth) return;
-  const all = [...cells.values()], extent = of => Math.max(0, ...all.map(c => c[of] + 1));
-  const columns = extent("column"), rows = extent("row");
-  const room = $("sheet").clientWidth - 2 * parseFloat(getComputedStyle($("sheet")).paddingLeft) - 1;
-  const pitch = Math.max(150, Math.min(280, room / (columns - .27))), gapX = Math.floor(pitch * .27);
-  const grid = { width: Math.floor(pitch - gapX), height: 42, gapX, gapY: rows > 8 ? 14 : rows > 4 ? 30 : 60 };
-  const loops = map.edges.some(e => cells.get(e.from).column === cells.get(e.to).column);
-  const width = columns * (grid.width + gapX) - (loops ? gapX / 3 : gapX);
-  Object.assign($("canvas").style, { width: Math.max(0, width) + "px", zoom: Math.max(.75, Math.min(1, room / width)),
-    height: rows * (grid.height + grid.gapY) - grid.gapY / 3 + "px" });
+/**
+ * @param {ServiceMap} map
+ * @param {string} search
+ */
+function describe(map, search) {
+  const more = map.moreBoxes ? count(map.moreBoxes, "more box", "more boxes") : count(map.moreEdges ?? 0, "more arrow");
+  if (map.moreBoxes || map.moreEdges) note("map-more", `Failures first. Choose a namespace or use Find to see ${more}.`);
+  else if (map.boxes.length) note("map-more", "");
+  else note("map-more", search ? "Nothing matches." : "There is no Service.");
+}
 
-  const used = new Set(all.map(c => `${c.column} ${c.row}`)), taken = (column, row) => used.has(`${column} ${row}`);
-  const byID = new Map(map.boxes.map(b => [b.id, b])), cell = b => cells.get(b.id);
-  const placed = map.boxes.filter(cell).sort((a, b) => cell(a).column - cell(b).column || cell(a).row - cell(b).row);
-  fill($("boxes"), placed.map(b => {
-    const button = boxButton(b), { column, row } = cell(b);
-    Object.assign(button.style, { left: column * (grid.width + gapX) + "px", width: grid.width + "px",
-      top: row * (grid.height + grid.gapY) + "px" });
-    return button;
-  }));
-  // Failures are drawn last, so that no other edge covers them.
-  fill($("edges"), map.edges.toSorted((a, b) => worstFirst(b, a)).map(e =>
-    edgeButton(e, byID, course(cells.get(e.from), cells.get(e.to), grid, taken))));
+/** @param {State} state */
+function paint({ map, problems }) {
+  const boxes = map.boxes.filter(b => b.id !== outsideID || map.edges.some(e => e.to === outsideID));
+  layout.update(boxes, map.edges);
 
-  const [troubled, idle] = [true, false].map(is => map.boxes.filter(b => !cell(b) && (b.outcome !== "passes") === is));
-  for (const [id, boxes] of [["troubled", troubled.sort(worstFirst)], ["idle", idle]]) {
-    fill($(id), boxes.map(boxButton));
-    $(id + "-part").hidden = !boxes.length;
-  }
+  // Failures get the best places for their labels, and are drawn last, so that no other edge covers them.
+  const routes = routeEdges(map.edges.toSorted(worstFirst), layout.cells);
+  const used = boxes.map(b => centered(boxArea(b.id)));
+  const labels = routes.flatMap(route => edgeLabel(route, used) ?? []);
+  const inReadingOrder = boxes.toSorted((a, b) => (a.namespace ?? "").localeCompare(b.namespace ?? "") ||
+    boxArea(a.id).x - boxArea(b.id).x || boxArea(a.id).y - boxArea(b.id).y);
+
+  fill($("frames"), layout.frames.map(frameElement));
+  fill($("boxes"), inReadingOrder.map(boxButton));
+  fill($("edges"), routes.toReversed().map(edgeButton));
+  fill($("labels"), labels.toReversed());
+
+  items = new Map(routes.map(route => [edgeKey(route.edge), edgeItem(route)]));
+  for (const b of boxes) items.set("box/" + b.id, boxItem(b, map.edges));
+
+  const urgent = problems.map(p => items.get(keyOfProblem(p))).find(Boolean);
+  setContent(contentArea(), urgent?.area);
   highlight();
 }
 
+/**
+ * @param {string} id
+ * @returns {Rectangle}
+ */
+function boxArea(id) {
+  const { column, row } = layout.cells.get(id) ?? { column: 0, row: 0 };
+  return { x: left(column), y: top(row), width: grid.width, height: grid.height };
+}
+
+/** @param {Rectangle} r */
+const centered = r => ({ ...r, x: r.x + r.width / 2, y: r.y + r.height / 2 });
+
+/**
+ * @param {Frame} f
+ * @returns {Rectangle}
+ */
+function frameArea(f) {
+  const [x, y] = [left(f.column) - 12, top(f.row) - 27];
+  return { x, y, width: left(f.columns) - grid.gapX + 24, height: top(f.rows) - grid.gapY + 38 };
+}
+
+/**
+ * @param {Rectangle[]} areas
+ * @returns {Rectangle}
+ */
+function bounds(areas) {
+  const [x, y] = [Math.min(...areas.map(r => r.x)), Math.min(...areas.map(r => r.y))];
+  const width = Math.max(...areas.map(r => r.x + r.width)) - x;
+  const height = Math.max(...areas.map(r => r.y + r.height)) - y;
+  return { x, y, width, height };
+}
+
+const contentArea = () =>
+  bounds([{ x: 0, y: 0, width: 1, height: 1 }, ...layout.frames.map(frameArea), ...[...items.values()].map(i => i.area)]);
+
+/**
+ * @param {HTMLElement} e
+ * @param {Rectangle} r
+ */
+function position(e, r) {
+  Object.assign(e.style, { left: r.x + "px", top: r.y + "px", width: r.width + "px", height: r.height + "px" });
+  return e;
+}
+
+/** @param {Frame} f */
+const frameElement = f => position(el("div", { class: f.namespace ? "frame" : "frame cluster" },
+  el("span", {}, f.namespace || "cluster")), frameArea(f));
+
+/**
+ * @param {Box} b
+ * @param {Edge[]} edges
+ * @returns {Item}
+ */
+function boxItem(b, edges) {
+  // A box asks the question of a troubled connection to it, or its own, or that of its worst edge.
+  const adjacent = edges.filter(e => e.to === b.id || e.from === b.id).sort(worstFirst);
+  const troubled = adjacent.find(e => e.to === b.id && e.outcome !== "passes");
+  return {
+    box: b.id,
+    question: troubled?.question ?? b.question ?? adjacent[0]?.question,
+    problem: b.problem ?? troubled?.problem,
+    description: [b.id, b.workload, ...b.ports ?? [], b.detail].filter(Boolean).join(", "),
+    area: boxArea(b.id),
+  };
+}
+
+/**
+ * @param {Route} route
+ * @returns {Item}
+ */
+function edgeItem({ edge, start }) {
+  const source = edge.from === outsideID ? { x: start.x - 50, y: start.y, width: 0, height: 0 } : boxArea(edge.from);
+  return {
+    box: edge.to,
+    question: edge.question,
+    problem: edge.problem,
+    description: [`${edge.from} → ${edge.to}`, ...edge.labels, ...traffic(edge)].join(", "),
+    area: bounds([source, boxArea(edge.to)]),
+  };
+}
+
+/** @param {Edge} e */
+function traffic(e) {
+  if (!e.observed) return ["declared, but not seen"];
+  const open = e.connections ? [count(e.connections, "open connection")] : [];
+  return [`${(e.perMinute ?? 0).toLocaleString("en")} ${e.unit} per minute`, ...open];
+}
+
+/** @param {Verdict} v */
+const verdictText = v => v.reason && `${v.outcome}: ${plain(v.reason)}`;
+
+/** @param {Box} b */
+function roleOf(b) {
+  if (b.detail === "not found") return "service missing";
+  if (b.kind === "Service") return "service";
+  return /^(Ingress|Gateway|.*Route)$/.test(b.kind) ? "entry" : "workload";
+}
+
+/** @param {Box} b */
 function boxButton(b) {
-  const role = b.kind === "Service" ? "service" : b.kind === "outside" || b.kind === "nodes" ? "outside"
-    : /^(Ingress|Gateway|.*Route)$/.test(b.kind) ? "entry" : "workload";
-  const below = [b.detail ?? (b.kind !== b.name && b.kind), b.namespace].filter(Boolean).join(" · ");
-  const label = [b.id, b.workload, b.detail, b.reason && `${b.outcome}: ${plain(b.reason)}`].filter(Boolean).join(", ");
-  return el("button", { type: "button", class: "box " + role, "data-key": "box/" + b.id, "data-id": b.id,
-    "data-outcome": b.outcome, "aria-label": label, title: label },
-  el("strong", {}, b.name), below && el("span", {}, below), signs[b.outcome] && el("i", {}, signs[b.outcome]));
+  const ports = b.ports?.map(port => port.replace("/tcp", "")) ?? [];
+  const shownPorts = ports.length > 2 ? `:${ports[0]} …` : ports.map(port => ":" + port).join(" ");
+  const label = [b.id, b.workload, b.detail, verdictText(b)].filter(Boolean).join(", ");
+
+  const name = el("strong", {}, b.name);
+  name.style.fontSize = nameSize(b.name) + "px";
+  const button = el("button", {
+    "type": "button", "class": "box " + roleOf(b), "aria-label": label, "title": label,
+    "data-key": "box/" + b.id, "data-id": b.id, "data-outcome": b.outcome,
+  },
+  name,
+  el("span", {}, el("span", {}, b.detail ?? (b.kind !== b.name && b.kind)), el("span", {}, shownPorts)),
+  signs[b.outcome] && el("i", {}, signs[b.outcome]));
+  return position(button, boxArea(b.id));
 }
 
-function edgeButton(e, boxes, { d, x, y, heading }) {
-  const label = [`${boxes.get(e.from).id} to ${boxes.get(e.to).id}`, ...e.labels, e.observed ? "seen" : "declared",
-    e.reason && `${e.outcome}: ${plain(e.reason)}`].filter(Boolean).join(", ");
-  // The count is in no attribute, because a change there would replace the edge under the mouse.
-  const tip = label + (e.connections ? `\n${count(e.connections, "connection")} open or just closed` : "");
-  const line = curve(d, "line"), sign = signs[e.outcome];
-  const at = sign && line.getPointAtLength(Math.max(line.getTotalLength() / 2, line.getTotalLength() - 120));
-  return shape("g", { role: "button", tabindex: 0, class: e.observed ? "edge" : "edge declared", "aria-label": label,
-    "data-key": edgeKey(e), "data-source": e.from, "data-target": e.to, "data-outcome": e.outcome },
-  shape("title", {}, tip), curve(d, "reach"), line, curve(`M${x} ${y} l${-7 * heading} -4 v8 z`, "head"),
-  sign && shape("circle", { cx: at.x, cy: at.y, r: 8 }), sign && shape("text", { x: at.x, y: at.y }, sign));
+const ruler = /** @type {CanvasRenderingContext2D} */ (document.createElement("canvas").getContext("2d"));
+ruler.font = `600 100px ${getComputedStyle(document.body).fontFamily}`;
+
+/**
+ * nameSize returns the largest font size at which a name fits its box, with line breaks only at hyphens if possible.
+ * @param {string} name
+ */
+function nameSize(name) {
+  const words = name.split(/(?<=-)/).map(word => ruler.measureText(word).width / 100);
+  const room = grid.width - 22;
+
+  for (let size = 14; size > 9; size -= 0.5) {
+    let [lines, used] = [1, 0];
+    for (const width of words.map(w => w * size)) {
+      if (width > room) lines = Infinity;
+      if (used + width > room) [lines, used] = [lines + 1, 0];
+      used += width;
+    }
+    if (lines * size <= 31) return size;
+  }
+  return 9;
 }
 
-// highlight dims all but the neighborhood of one box or edge: the one that is pointed at, or else the chosen one.
+/** @param {Route} route */
+function edgeButton({ edge, d, start, tip, heading }) {
+  const label = [`${edge.from} to ${edge.to}`, ...edge.labels, edge.observed ? "seen" : "declared", verdictText(edge)]
+    .filter(Boolean).join(", ");
+  const isIdle = !edge.perMinute && !edge.connections;
+  const kind = !edge.observed ? "edge declared" : isIdle ? "edge idle" : "edge";
+  const stub = edge.from !== outsideID ? [] : [
+    shape("rect", { class: "origin", x: start.x - 48, y: start.y - 9, width: 48, height: 18, rx: 9 }),
+    shape("text", { class: "origin", x: start.x - 24, y: start.y }, "outside"),
+  ];
+
+  // The rate is in no attribute, because a change there would replace the edge under the mouse.
+  return shape("g", {
+    "role": "button", "tabindex": 0, "class": kind, "aria-label": label,
+    "data-key": edgeKey(edge), "data-source": edge.from, "data-target": edge.to, "data-outcome": edge.outcome,
+  },
+  shape("title", {}, [label, ...traffic(edge)].join("\n")),
+  curve(d, "reach"), curve(d, "line"), curve(`M${tip.x} ${tip.y} l${-8 * heading} -4 v8 z`, "head"), ...stub);
+}
+
+const compact = new Intl.NumberFormat("en", { notation: "compact" });
+
+/**
+ * edgeLabel returns the label of an edge, with its sign and its rate. One without a free spot is shown only while its
+ * edge is highlighted.
+ * @param {Route} route
+ * @param {Rectangle[]} used
+ */
+function edgeLabel(route, used) {
+  const { edge } = route;
+  if (!edge.observed && edge.outcome === "passes") return undefined;
+
+  // The room does not depend on the rate, so that labels stay in their places.
+  const { x, y, crowded } = placeLabel(route, edge.outcome === "passes" ? 50 : 66, used);
+  const rate = edge.perMinute ? `${compact.format(edge.perMinute)}/min` : edge.connections && `${edge.connections} open`;
+  const text = [signs[edge.outcome], rate].filter(Boolean).join(" ");
+  const width = text ? 6.2 * text.length + 9 : 0;
+  return shape("g", { "class": crowded ? "crowded" : undefined, "data-of": edgeKey(edge), "data-outcome": edge.outcome },
+    shape("rect", { x: x - width / 2, y: y - 8, width, height: 16, rx: 8 }), shape("text", { x, y }, text));
+}
+
+/** highlight dims all but the neighborhood of one box or edge: the one that is pointed at, or else the chosen one. */
 function highlight() {
-  const all = [...$("map").querySelectorAll("[data-key]")];
-  const center = $("canvas").querySelector("[data-key]:hover") ?? $("canvas").querySelector(":focus-visible") ??
-    all.find(e => e.dataset.key === chosenKey && $("canvas").contains(e));
+  const all = /** @type {HTMLElement[]} */ ([...$("canvas").querySelectorAll("[data-key]")]);
+  const center = all.find(e => e.matches(":hover")) ?? all.find(e => e.matches(":focus-visible")) ??
+    all.find(e => e.dataset.key === chosenKey);
   const id = center?.dataset.id;
-  const edges = all.filter(e => e === center || id && (e.dataset.source === id || e.dataset.target === id));
-  const ends = new Set(edges.flatMap(e => [e.dataset.source, e.dataset.target]).filter(Boolean));
+  const near = all.filter(e => e === center || (id && (e.dataset.source === id || e.dataset.target === id)));
+  const ends = new Set(near.flatMap(e => [e.dataset.source ?? id, e.dataset.target ?? id]));
+
   for (const e of all) {
-    e.setAttribute("aria-pressed", e.dataset.key === chosenKey);
-    e.toggleAttribute("data-far", !!center && !edges.includes(e) && !ends.has(e.dataset.id));
+    const isEnd = e.dataset.id !== undefined && ends.has(e.dataset.id);
+    e.setAttribute("aria-pressed", String(e.dataset.key === chosenKey));
+    e.toggleAttribute("data-far", !!center && !near.includes(e) && !isEnd);
+  }
+
+  const nearKeys = new Set(near.map(e => e.getAttribute("data-key")));
+  for (const label of $("labels").children) {
+    const isNear = nearKeys.has(label.getAttribute("data-of"));
+    label.toggleAttribute("data-near", isNear);
+    label.toggleAttribute("data-far", !!center && !isNear);
   }
 }
 
-for (const event of ["pointerover", "pointerleave", "focusin", "focusout"]) $("map").addEventListener(event, highlight);
+for (const event of ["pointerover", "pointerleave", "focusin", "focusout"]) {
+  $("sheet").addEventListener(event, highlight);
+}
+$("sheet").addEventListener("focusin", ({ target }) => {
+  const item = target instanceof Element && target.matches(":focus-visible") &&
+    items.get(target.getAttribute("data-key") ?? "");
+  if (item) reveal(item.area);
+});
 $("edges").addEventListener("keydown", event => {
   if (event.key !== "Enter" && event.key !== " ") return;
   event.preventDefault();
-  event.target.dispatchEvent(new MouseEvent("click", { bubbles: true }));
+  event.target?.dispatchEvent(new MouseEvent("click", { bubbles: true }));
 });
-new ResizeObserver(paint).observe($("map"));
+$("rearrange").addEventListener("click", rearrange);

@@ -107,6 +107,12 @@ func (c *checker) addFinding(code model.Code, severity Severity, kind string, na
 	return &(*list)[len(*list)-1]
 }
 
+func (f *Entry) setRootCause(cause model.Finding) {
+	cause.Text = redact.Text(cause.Text)
+	cause.Fix = redact.Text(cause.Fix)
+	f.RootCause = cause
+}
+
 // addUnchecked records things that could not be checked, without duplicates.
 func (c *checker) addUnchecked(texts ...string) {
 	for _, text := range redact.Texts(texts) {

@@ -48,6 +48,8 @@ type Entry struct {
 
 	Cause model.ObjectRef `json:"-"` // the object at fault, such as a missing Service; may be zero
 	Call  *Call           `json:"-"` // set only for a finding about a Call
+	// RootCause is set if Reason is only a symptom. Advice contains the same text, with the cause and its fix joined.
+	RootCause model.Finding `json:"-"`
 }
 
 // Call is an address that a workload is configured to call, with the verdict for a connection to it.

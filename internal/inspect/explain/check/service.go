@@ -123,10 +123,11 @@ func (c *serviceCheck) checkHasBackends(s *model.Service) bool {
 	}
 
 	// DiagnoseNoBackends writes its advice into result.
-	c.DiagnoseNoBackends(s, frontend, c.ServiceEndpoints(s, &result), &result)
+	rootCause := c.DiagnoseNoBackends(s, frontend, c.ServiceEndpoints(s, &result), &result)
 	c.noBackendReasons[s.Name] = reason
 	advice := append(result.Advice, s.Findings.Texts()...)
-	c.addFinding(model.NoEndpoints, Broken, "Service", s.Name, field, reason, advice...)
+	entry := c.addFinding(model.NoEndpoints, Broken, "Service", s.Name, field, reason, advice...)
+	entry.setRootCause(rootCause)
 	return false
 }
 
@@ -157,10 +158,10 @@ func (c *serviceCheck) checkPort(s *model.Service, index int) {
 	case !ready:
 		var r explain.Result
 		f := &model.Frontend{PortName: p.Name, Protocol: p.Protocol}
-		c.DiagnoseNoBackends(s, f, c.ServiceEndpoints(s, &r), &r)
-		c.addFinding(model.NoEndpoints, brokenOrDoubtful(!s.Headless), "Service", s.Name, field,
-			name+" has no ready endpoint",
-			r.Advice...)
+		rootCause := c.DiagnoseNoBackends(s, f, c.ServiceEndpoints(s, &r), &r)
+		entry := c.addFinding(model.NoEndpoints, brokenOrDoubtful(!s.Headless), "Service", s.Name, field,
+			name+" has no ready endpoint", r.Advice...)
+		entry.setRootCause(rootCause)
 	case len(portCheck.SuspectPods) > 0 && !portCheck.FirstSuspect.MayBeHealthCheckPort:
 		advice := []string{portCheck.Advice()}
 		if s.Headless {
