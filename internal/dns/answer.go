@@ -18,7 +18,6 @@ type Answer struct {
 
 	Rcode     uint8
 	Truncated bool
-	Miss      Miss // the form of the name, if Rcode is RcodeNXDomain
 
 	Answers, Authority, Extra uint16 // number of records in each section
 }
@@ -36,7 +35,7 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 		// Extra domains have no records of their own, so look the name up in the cluster domain.
 		var clusterName Name
 		if !clusterName.setFromLabelsAndDomain(name, depth, v.tree.zone.domain) {
-			return v.appendNXDomain(msg, apexOffset, MissOther)
+			return v.appendNXDomain(msg, apexOffset)
 		}
 		name = &clusterName
 	}
@@ -53,9 +52,8 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 	entry := v.findName(name)
 	addedUnderscores := false
 	if entry == nil && reverseEntry == nil {
-		miss := classifyMiss(name, depth)
-		if miss == MissService { // the names of all Services are stored
-			return v.appendNXDomain(msg, apexOffset, miss)
+		if depth == serviceDepth && name.HasLabel(2, "svc") { // the names of all Services are stored
+			return v.appendNXDomain(msg, apexOffset)
 		}
 
 		// The name is not stored. It may still be a pod name, an SRV name without underscores, or the apex of a zone.
@@ -68,7 +66,7 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 			if v.mayBeUnsyncedPod(name, depth) {
 				return msg, Answer{Rcode: RcodeServFail}
 			}
-			return v.appendNXDomain(msg, apexOffset, miss)
+			return v.appendNXDomain(msg, apexOffset)
 		}
 		addedUnderscores = entry != nil
 	}
@@ -367,11 +365,11 @@ func (v View) appendCNAMEChain(
 
 // appendNXDomain answers that the name does not exist. Until the initial sync has finished that is not certain, so it
 // answers SERVFAIL instead.
-func (v View) appendNXDomain(msg []byte, apex int, miss Miss) ([]byte, Answer) {
+func (v View) appendNXDomain(msg []byte, apex int) ([]byte, Answer) {
 	if !v.tree.isSynced {
 		return msg, Answer{Rcode: RcodeServFail}
 	}
-	return v.appendSOA(msg, apex), Answer{Rcode: RcodeNXDomain, Miss: miss, Authority: 1}
+	return v.appendSOA(msg, apex), Answer{Rcode: RcodeNXDomain, Authority: 1}
 }
 
 func (v View) appendNoData(msg []byte, apex int) ([]byte, Answer) {

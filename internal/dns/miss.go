@@ -18,17 +18,25 @@ const (
 	MissFullName       // NAME.NAMESPACE.svc.MORE.DOMAIN: the client looks up a name that includes "svc"
 )
 
-// classifyMiss returns the form of a name that is not stored. depth is the number of its labels below the zone.
-func classifyMiss(n *Name, depth int) Miss {
+const serviceDepth = 3 // labels in SERVICE.NAMESPACE.svc
+
+// ClassifyMiss returns the form of a cluster name that does not exist.
+func (v View) ClassifyMiss(n *Name) Miss {
 	switch {
-	case depth == 2 && string(n.label(1)) == "svc":
+	case n.HasLabel(2, "svc"):
+		z := v.tree.zone
+		depth := n.labelCount - z.labelCount
+		if len(z.options.ExtraDomains) > 0 {
+			depth, _, _ = z.matchZone(n)
+		}
+		if depth == serviceDepth {
+			return MissService
+		}
+		return MissFullName
+	case n.HasLabel(1, "svc"):
 		return MissShortName
-	case depth < 3 || string(n.label(2)) != "svc":
-		return MissOther
-	case depth == 3:
-		return MissService
 	}
-	return MissFullName
+	return MissOther
 }
 
 // ServiceName returns the Service that a name of the form MissService refers to.
@@ -38,8 +46,9 @@ func (n *Name) ServiceName() model.ServiceName {
 
 // HasNamespaceOf reports whether the namespace in a name of the form MissService exists and is served.
 func (v View) HasNamespaceOf(n *Name) bool {
-	const serviceDepth = 3
-
+	if label := n.label(1); !v.tree.namespaceInitials.has(len(label), label[0]) {
+		return false
+	}
 	if string(n.suffixFrom(serviceDepth)) == v.tree.zone.domain {
 		return v.tree.names.find(n.suffixFrom(1)) != nil
 	}
@@ -49,6 +58,12 @@ func (v View) HasNamespaceOf(n *Name) bool {
 	ok := clusterName.setFromLabelsAndDomain(n, serviceDepth, v.tree.zone.domain)
 	return ok && v.tree.names.find(clusterName.suffixFrom(1)) != nil
 }
+
+// initialSet is a set of labels, reduced to their length and first byte. It rules out most labels faster than a lookup.
+type initialSet [maxLabelLen + 1]uint32
+
+func (s *initialSet) add(length int, first byte)      { s[length] |= 1 << (first % 32) }
+func (s *initialSet) has(length int, first byte) bool { return s[length]&(1<<(first%32)) != 0 }
 
 // HasAddr reports whether an address belongs to a Service or to one of its ready endpoints.
 func (v View) HasAddr(addr netip.Addr) bool { return v.tree.findAddr(addr) != nil }

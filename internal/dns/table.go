@@ -428,6 +428,7 @@ func (t *Table) addNamespaceRefs(e treeEdit, namespace string, delta int) {
 			e.names.delete(name)
 		} else {
 			e.names.put(&nameEntry{name: name, namespaceRefs: refs})
+			e.namespaceInitials.add(len(namespace), namespace[0])
 		}
 	}
 }

@@ -9,6 +9,8 @@ type tree struct {
 	addresses index[*addrEntry]
 	revision  uint64
 	isSynced  bool // false until the initial sync has finished, so names may still be missing
+
+	namespaceInitials initialSet // includes deleted namespaces
 }
 
 func newTree(z *zone) *tree {

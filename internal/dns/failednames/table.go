@@ -66,8 +66,9 @@ func (t *Table) counterOf(length, first byte) *atomic.Int32 {
 func (t *Table) MayConcern(name *dns.Name) bool { return t.counterOf(name.Initial()).Load() > 0 }
 
 // RecordMiss records a query for a cluster name that does not exist in view.
-func (t *Table) RecordMiss(view dns.View, miss dns.Miss, q *directive.Query, now time.Time) {
-	if !isAddrQuery(q) {
+func (t *Table) RecordMiss(view dns.View, q *directive.Query, now time.Time) {
+	miss := view.ClassifyMiss(q.Name)
+	if miss == dns.MissOther || !isAddrQuery(q) {
 		return
 	}
 	if t.MayConcern(q.Name) && t.updateEntries(miss, q, now) {
@@ -86,11 +87,9 @@ func (t *Table) updateEntries(miss dns.Miss, q *directive.Query, now time.Time) 
 	defer t.mu.Unlock()
 
 	for _, e := range t.entriesByClient[q.Client] {
-		if !q.Name.HasLabel(0, e.service.Name) {
-			continue
-		}
-
 		switch {
+		case !q.Name.HasLabel(0, e.service.Name):
+			continue
 		case miss == dns.MissShortName:
 			e.isShortName = true
 		case !q.Name.HasLabel(1, e.service.Namespace):

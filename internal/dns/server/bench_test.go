@@ -3,6 +3,7 @@ package server
 import (
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -26,9 +27,14 @@ func BenchmarkRespond(b *testing.B) {
 		{"ClusterIP", "web.default.svc.cluster.local."},
 		{"headless of 120", "many.default.svc.cluster.local."},
 		{"NXDOMAIN by search list", "www.example.com.default.svc.cluster.local."},
+		{"NXDOMAIN for a missing namespace", "example.com.svc.cluster.local."},
+		{"NXDOMAIN for a full name by search list", "web.default.svc.cluster.local.default.svc.cluster.local."},
+		{"NXDOMAIN for a missing Service", "productcatalog.default.svc.cluster.local."},
 	} {
 		b.Run(c.kind, func(b *testing.B) {
 			r := responder{server: s, counters: s.newCounters("udp", localhost.AsSlice())}
+			r.client = netip.MustParseAddr("10.244.1.1")
+			r.receivedAt = time.Now()
 			q := pack(b, dnstest.Question(c.name, mdns.TypeA).SetEdns0(1232, false))
 			out := make([]byte, 0, maxUDPSize)
 			b.ReportAllocs()

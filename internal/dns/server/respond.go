@@ -130,8 +130,8 @@ func (r *responder) answerFromCluster(lookup *directive.ClusterLookup, out, requ
 		return nil, false
 	}
 
-	if answer.Miss != dns.MissOther {
-		r.server.failedNames.RecordMiss(view, answer.Miss, &r.pluginQuery, r.receivedAt)
+	if answer.Rcode == dns.RcodeNXDomain {
+		r.server.failedNames.RecordMiss(view, &r.pluginQuery, r.receivedAt)
 	}
 
 	r.metricsZone = clusterZone
