@@ -42,6 +42,7 @@ var names = map[string]string{
 	"www.example.com.": netnstest.RemoteAddr,
 	"example.com.":     netnstest.RemoteAddr,
 	"example.net.":     NetAddr,
+	"go.dev.":          netnstest.RemoteAddr,
 }
 
 // Internet is what is behind the host: a name server at netnstest.InternetAddr, and a web server on ports 80 and 8080
