@@ -39,6 +39,8 @@ func TestShop(t *testing.T) {
 		MinatoFlags: []string{"--kubeconfig", w.Kubeconfig()},
 		KillNode:    setCables("down"),
 		StartNode:   setCables("up"),
+		// The agents cannot read the sockets of pods, and see no refused connections, such as those that kube-router denies.
+		OnlyWarnsOf: []string{"port", "policy"},
 	}
 	if *guest.Hold {
 		shop.Hold(t, target)

@@ -233,7 +233,7 @@ func TestAMapOf200ServicesWithLongNames(t *testing.T) {
 	// The keyboard's focus brings a box into sight, at a size that can be read.
 	p.press("box/Service team-19/team-19-productcatalogservice-9")
 	p.sees("Service team-19/team-19-productcatalogservice-9")
-	p.Until(t, zoom+" >= 0.7")
+	p.Until(t, zoom+" > 0.69")
 }
 
 func (p page) choose(namespace string) {

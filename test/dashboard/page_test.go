@@ -104,8 +104,8 @@ func TestThePageOfASmallCluster(t *testing.T) {
 	step("a broken Service comes first, with its cause", func(t *testing.T, p page) {
 		p.is("#summary[data-outcome=fails]", "1 failure 6 Services on 3 nodes")
 		p.is("#problems .subject", "Service shop/typo")
-		p.has("#problems .cause", "app=wbe")
-		p.has("#problems .fix", "app=web")
+		p.has("#problems .cause", "selector app=wbe matches no pod; 2 pods have app=web")
+		p.has("#problems .fix", "change the selector")
 		p.is("#services > :first-child strong", "typo shop · ClusterIP")
 		p.press("service/shop/typo")
 		p.way("any pod in namespace shop", "typo.shop", "node1", "refused")

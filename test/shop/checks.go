@@ -22,7 +22,7 @@ func (s *shop) checkFault(t *testing.T, p *page, f fault, screenshot string) {
 	s.awaitWorking(t)
 	var w *watcher
 	if p != nil {
-		w = p.watch(t, f.mapMayPass)
+		w = p.watch(t)
 		if v := w.read(); slices.ContainsFunc(v.Problems, f.isNamedBy) {
 			t.Fatalf("the page shows the fault before it is planted: %v", v)
 		}
@@ -35,7 +35,7 @@ func (s *shop) checkFault(t *testing.T, p *page, f fault, screenshot string) {
 	t.Logf("in effect after %v: %s calls %s: %s", since(planted), f.symptom.caller, f.symptom.callee, result)
 
 	if p != nil {
-		expectCause(t, w, f)
+		expectCause(t, w, f, slices.Contains(s.OnlyWarnsOf, f.name))
 		p.screenshot(t, screenshot)
 		if f.allViews {
 			p.screenshotAllViews(t, "failing")
@@ -45,16 +45,18 @@ func (s *shop) checkFault(t *testing.T, p *page, f fault, screenshot string) {
 }
 
 // expectCause waits for the problem of a fault that has just come into effect.
-func expectCause(t *testing.T, w *watcher, f fault) {
+func expectCause(t *testing.T, w *watcher, f fault, mayWarn bool) {
 	start := time.Now()
 	// Waiting beyond the limit tells a slow page from one that misses the fault.
 	v, isShown := w.until(start.Add(2*appearTime), func(v view) bool {
-		return slices.ContainsFunc(v.Problems, f.isNamedBy)
+		return slices.ContainsFunc(v.Problems, func(p problem) bool {
+			return f.isNamedBy(p) && (p.Outcome == fails || mayWarn)
+		})
 	})
 
 	switch took := since(start); {
 	case !isShown:
-		t.Errorf("not shown after %v: no problem names %s with the words %q: %v", took, f.object, f.words, v)
+		t.Errorf("not shown after %v: no failure names %s with the words %q: %v", took, f.object, f.words, v)
 	case took > appearTime:
 		t.Errorf("shown after %v, want at most %v: %v", took, appearTime, v)
 	default:
@@ -87,7 +89,7 @@ func (s *shop) checkHealthy(t *testing.T, p *page) {
 		return
 	}
 
-	w := p.watch(t, false)
+	w := p.watch(t)
 	p.Eval(t, "void (shop.stopRecording = shop.record())")
 	expectTraffic(t, w)
 	p.screenshotAllViews(t, "healthy")

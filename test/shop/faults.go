@@ -20,8 +20,7 @@ type fault struct {
 	object string   // must be in the subject or the cause of the problem
 	words  []string // regular expressions, all of which the cause must match, in any case
 
-	mapMayPass bool // the broken object is not on the map
-	allViews   bool // take a screenshot at each width and in each color scheme
+	allViews bool // take a screenshot at each width and in each color scheme
 }
 
 // symptom is a call that fails.
@@ -82,13 +81,12 @@ func faults(c Cluster) []fault {
 		object:  "shop/boutique-checkoutservice",
 		words:   []string{"readiness probe"},
 	}, {
-		name:       "node",
-		plant:      c.KillNode,
-		repair:     c.StartNode,
-		symptom:    symptom{"boutique-frontend", adAddress, noAnswer},
-		object:     "Node " + VictimNode,
-		words:      []string{"not ?ready|heartbeat|unreachable|not (answer|respond)"},
-		mapMayPass: true,
+		name:    "node",
+		plant:   c.KillNode,
+		repair:  c.StartNode,
+		symptom: symptom{"boutique-frontend", adAddress, noAnswer},
+		object:  "Node " + VictimNode,
+		words:   []string{"not ?ready|heartbeat|unreachable|not (answer|respond)"},
 	}, {
 		name:    "crash",
 		plant:   behave("boutique-emailservice", "crash"),

@@ -62,7 +62,7 @@ func (v view) String() string {
 func (v view) isClear() bool { return v.Outcome == passes && len(v.Problems) == 0 }
 
 // disagreement says how the headline, the list and the map contradict each other. It is empty if they agree.
-func (v view) disagreement(mapMayPass bool) string {
+func (v view) disagreement() string {
 	worst := passes
 	if len(v.Problems) > 0 {
 		worst = doubtful
@@ -77,7 +77,7 @@ func (v view) disagreement(mapMayPass bool) string {
 		return "the headline and the list disagree"
 	case worst != fails && len(v.Red) > 0:
 		return "the map is red, but the list is not"
-	case worst == fails && len(v.Red) == 0 && !mapMayPass:
+	case worst == fails && len(v.Red) == 0:
 		return "the list is red, but the map is not"
 	}
 	return ""
@@ -103,12 +103,12 @@ func (s *shop) openDashboard(t *testing.T) *page {
 		return nil
 	})
 
-	p := &page{s.Browse(t, url, "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")}
+	p := &page{s.Browse(t, url, "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--hide-scrollbars")}
 	p.resetView(t)
 	p.Until(t, `!!document.querySelector("#summary[data-outcome]")`)
 	p.Eval(t, pageScript)
 
-	v, isClear := p.watch(t, false).until(time.Now().Add(clearTime), view.isClear)
+	v, isClear := p.watch(t).until(time.Now().Add(clearTime), view.isClear)
 	if !isClear {
 		t.Errorf("the shop works, but the page still shows after %v: %v", clearTime, v)
 	}
@@ -128,20 +128,19 @@ func evalJSON[T view | []problem](t *testing.T, p *page, script string) T {
 
 // watcher reads the page for one test, and fails it if the parts of the page ever disagree.
 type watcher struct {
-	t          *testing.T
-	page       *page
-	mapMayPass bool
-	reported   map[string]bool // the disagreements, so that each is reported once
+	t        *testing.T
+	page     *page
+	reported map[string]bool // the disagreements, so that each is reported once
 }
 
-func (p *page) watch(t *testing.T, mapMayPass bool) *watcher {
-	return &watcher{t: t, page: p, mapMayPass: mapMayPass, reported: map[string]bool{}}
+func (p *page) watch(t *testing.T) *watcher {
+	return &watcher{t: t, page: p, reported: map[string]bool{}}
 }
 
 func (w *watcher) read() view {
 	w.t.Helper()
 	v := evalJSON[view](w.t, w.page, "shop.view()")
-	if text := v.disagreement(w.mapMayPass); text != "" && !w.reported[text] {
+	if text := v.disagreement(); text != "" && !w.reported[text] {
 		w.reported[text] = true
 		w.t.Errorf("%s: %v", text, v)
 	}

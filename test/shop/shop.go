@@ -35,6 +35,7 @@ type Cluster struct {
 	*world.World
 	MinatoFlags         []string // choose this cluster for `minato dashboard`
 	KillNode, StartNode string   // shell commands that disconnect VictimNode, and connect it again
+	OnlyWarnsOf         []string // the faults that the dashboard cannot prove in this cluster; all others must turn it red
 }
 
 // shop is the running shop.

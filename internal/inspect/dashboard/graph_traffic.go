@@ -98,7 +98,7 @@ func (g *graph) blame(from, to *Box, e *Edge, p Problem, effect string) {
 		}
 	}
 
-	problem.addEffect(from, from.shortName()+": "+effect)
+	problem.addEffect(from, effect)
 	if problem.Outcome.compare(e.Outcome) <= 0 {
 		e.Verdict = problem.verdict()
 	}
@@ -122,9 +122,12 @@ func (g *graph) blameMissingTarget(from, to *Box, e *Edge, l link) {
 		p.ID = fmt.Sprintf("missing %d/%s", l.port, l.protocol)
 		p.Cause += model.PrefixIfNotEmpty(", only ", plural.List(ports, maxEdgeLabels))
 		p.Fix = "restore the Service's port and protocol, or change the client"
+		if to.Outcome == Fails { // probably the same edit has broken the Service
+			e.Verdict = to.Verdict
+		}
 	}
 
-	g.blame(from, to, e, p, fmt.Sprintf("it has recently used port %d/%s", l.port, l.protocol))
+	g.blame(from, to, e, p, fmt.Sprintf("used port %d/%s, which is gone", l.port, l.protocol))
 	if s == nil {
 		to.Detail = "not found"
 		to.worsen(e.Verdict)

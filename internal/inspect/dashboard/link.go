@@ -45,6 +45,7 @@ type diagnosis struct {
 	at         time.Time // when explain was last asked
 	isDenied   bool      // by a NetworkPolicy, as the node has reported or explain predicts
 	cause, fix string    // empty if explain knows no cause
+	yaml       string    // the NetworkPolicies that fix suggests
 }
 
 // continueFrom takes over the history of the link in the previous listing, which may be nil, and adds this listing.
@@ -77,7 +78,8 @@ func (l *link) continueFrom(old *link, now time.Time, span time.Duration) {
 // applyExplanation records what explain says about the sample connection. It reports whether the link was denied and is
 // allowed now. Its failures are forgotten in that case.
 func (l *link) applyExplanation(r explain.Result, now time.Time) (resolved bool) {
-	decisions := cmp.Or(r.NetworkPolicies, new(explain.PolicyReport)).Decisions
+	policies := cmp.Or(r.NetworkPolicies, new(explain.PolicyReport))
+	decisions := policies.Decisions
 	notAllowed := func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }
 	isAllowed := r.Verdict == explain.Delivered && !slices.ContainsFunc(decisions, notAllowed)
 	if l.diagnosis.isDenied && isAllowed && l.lastFailure != now {
@@ -90,6 +92,7 @@ func (l *link) applyExplanation(r explain.Result, now time.Time) (resolved bool)
 	if r.Fails() {
 		l.diagnosis.cause = r.Cause
 		l.diagnosis.fix = r.Fix
+		l.diagnosis.yaml = policies.SuggestedYAML
 	}
 	if slices.ContainsFunc(decisions, func(d explain.PolicyDecision) bool { return d.Verdict == explain.PolicyDenied }) {
 		l.diagnosis.isDenied = true
@@ -119,6 +122,7 @@ func (l link) problem() Problem {
 		Outcome: l.outcome(),
 		Cause:   "connections get no answer",
 		Fix:     "check that the backend's pods and nodes respond, and that no firewall drops the packets",
+		YAML:    l.diagnosis.yaml,
 		Since:   l.since(),
 	}
 	if l.diagnosis.isDenied {

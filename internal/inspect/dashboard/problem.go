@@ -27,16 +27,24 @@ type Problem struct {
 	Subject string   `json:"subject"` // such as "Service shop/cart" or "shop/cart → data/redis"
 	Cause   string   `json:"cause"`
 	Fix     string   `json:"fix"`
-	Effects []string `json:"effects"` // what the live traffic shows
-	Since   int64    `json:"since"`   // Unix seconds
+	YAML    string   `json:"yaml,omitempty"` // objects that Fix suggests
+	Effects []string `json:"effects"`        // what the live traffic shows
+	Since   int64    `json:"since"`          // Unix seconds
 	// MayBeOlder is true if the problem already existed when the dashboard began to watch.
 	MayBeOlder bool   `json:"mayBeOlder,omitempty"`
 	Box        string `json:"box"`            // the ID of the Box at which the problem is
 	From       string `json:"from,omitempty"` // for a problem of an Edge, the ID of the Box at which that starts
 
+	effects    []effect
 	reason     string          // for tooltips; shorter than Cause
 	rank       int             // orders the problems of one Outcome
 	namespaces map[string]bool // the namespaces in which it is listed; "" stands for all
+}
+
+// effect is what a problem does to the traffic of one client.
+type effect struct {
+	client *Box
+	text   string
 }
 
 // The ranks of problems. A failed node or component may be the cause of all others, and what clients suffer from now is
@@ -71,9 +79,22 @@ func (v *Verdict) worsen(other Verdict) {
 
 // addEffect records what the problem does to the traffic that starts at a Box.
 func (p *Problem) addEffect(from *Box, text string) {
-	p.Effects = append(p.Effects, text)
+	p.effects = append(p.effects, effect{from, text})
 	p.rank = min(p.rank, rankTraffic)
 	p.affect(from)
+}
+
+func (p *Problem) describeEffects() []string {
+	lines := []string{}
+	for _, e := range p.effects {
+		subjectNamesClient := len(p.effects) == 1 && e.client.ID == cmp.Or(p.From, p.Box)
+		if subjectNamesClient {
+			lines = append(lines, e.text)
+		} else {
+			lines = append(lines, e.client.shortName()+": "+e.text)
+		}
+	}
+	return plural.Truncate(lines, maxEffects)
 }
 
 // affect lists the problem in the namespace of a Box too.
@@ -158,7 +179,7 @@ func (g *graph) addNodeProblems(nodes []Node, clusterComponents []Component) {
 			rank:    rankNode,
 		}
 		if n.IsSilent {
-			p.Cause = "the node is down or cut off: its heartbeats have stopped, so its pods get no traffic"
+			p.Cause = "the node is down or cut off: its heartbeats have stopped"
 		}
 		b := box()
 		b.Detail = "node down"
@@ -201,7 +222,7 @@ func (g *graph) listProblems(out *State, onsets *onsets) {
 			continue
 		}
 
-		p.Effects = append([]string{}, plural.Truncate(p.Effects, maxEffects)...)
+		p.Effects = p.describeEffects()
 		out.Problems = append(out.Problems, p)
 		if p.Outcome == Fails {
 			out.FailureCount++

@@ -159,7 +159,7 @@ func TestFailingRequestsMarkOnlyTheirBackend(t *testing.T) {
 
 		p, diagnosis := state.Problems[0], observed.Diagnose(model.CauseTLS)
 		if p.Cause != diagnosis.Cause || p.Fix != diagnosis.Fix || p.Since != began.Unix() ||
-			!slices.Equal(p.Effects, []string{"Ingress default/shop: 15 of the last 15 requests failed"}) {
+			!slices.Equal(p.Effects, []string{"15 of the last 15 requests failed"}) {
 			t.Errorf("%+v", p)
 		}
 		if counted := state.Coverage.Counted; len(counted) != 1 || !strings.HasPrefix(counted[0], "240/min: ") {
@@ -223,7 +223,7 @@ func TestOneFaultIsOneProblem(t *testing.T) {
 		}
 
 		p := s.expectProblems("", "fails Service api: it has no endpoint: its selector matches no pod").Problems[0]
-		if p.Fix != "correct it" || len(p.Effects) != 1 || !p.MayBeOlder {
+		if p.Fix != "correct it" || !slices.Equal(p.Effects, []string{"Ingress default/shop: 15 of the last 15 requests failed"}) || !p.MayBeOlder {
 			t.Errorf("%+v", p)
 		}
 		s.expect("", "Deployment cart > Service api fails", "Ingress shop > Service api fails",
@@ -282,7 +282,7 @@ func TestProblemsAreListedWorstFirstAndByNamespace(t *testing.T) {
 
 		time.Sleep(time.Minute)
 		s.silent = []string{"node1"}
-		const node = "fails Node node1: the node is down or cut off: its heartbeats have stopped, so its pods get no traffic"
+		const node = "fails Node node1: the node is down or cut off: its heartbeats have stopped"
 		problems := s.expectProblems("", node, db, policy).Problems
 		if n, d := problems[0], problems[1]; n.Since != opened+65 || n.MayBeOlder || d.Since != opened || !d.MayBeOlder {
 			t.Errorf("%+v, %+v", n, d)
@@ -308,6 +308,15 @@ func TestTheRateCountsEachConnectionOnce(t *testing.T) {
 			if e := s.look("").Map.Edges[0]; e.PerMinute != want || e.Connections != 1 || e.Unit != "connections" {
 				t.Errorf("want %d per minute: %+v", want, e)
 			}
+		}
+
+		// The node fails to answer once.
+		listed := s.flows
+		s.flows = nil
+		s.look("")
+		s.flows = listed
+		if e := s.look("").Map.Edges[0]; e.PerMinute != 24 {
+			t.Errorf("after a gap: %+v", e)
 		}
 	})
 }

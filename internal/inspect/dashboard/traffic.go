@@ -30,6 +30,8 @@ const (
 	maxFlowsBetweenListings = 5000
 	// maxKnownConnections limits the connections that are remembered to tell new ones from old ones.
 	maxKnownConnections = 500_000
+	// knownConnectionTTL is how long such a connection is remembered. It is missing while its node does not answer.
+	knownConnectionTTL = 2 * time.Minute
 
 	linkTTL = 10 * time.Minute // how long a link is kept after its last connection
 )
@@ -64,7 +66,7 @@ type recorder struct {
 	links             map[linkKey]*link
 	clock             readingClock
 	hashSeed          maphash.Seed
-	knownConnections  map[uint64]bool        // the hashed keys of the connections in the previous listing
+	knownConnections  map[uint64]int64       // when each connection was last listed, in Unix seconds, by its hashed key
 	pendingHandshakes map[connectionKey]bool // the unanswered SYNs; true once they are counted as failures
 	previousClients   map[netip.Addr]client
 	hasListedFlows    bool
@@ -143,7 +145,8 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 	r.missedEvents = false
 	r.mu.Unlock()
 
-	if r.hashSeed == (maphash.Seed{}) {
+	if r.knownConnections == nil {
+		r.knownConnections = map[uint64]int64{}
 		r.hashSeed = maphash.MakeSeed()
 	}
 
@@ -151,7 +154,7 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 	counter := &linkCounter{
 		recorder:          r,
 		currentLinks:      map[linkKey]*link{},
-		connections:       map[uint64]bool{},
+		listedAt:          time.Now().Unix(),
 		openHandshakes:    map[connectionKey]bool{},
 		missedConnections: missed,
 		clients: sync.OnceValue(func() *clientIndex { // lazy, so that pods are listed only if there are connections
@@ -178,7 +181,10 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 
 	r.hasListedFlows = r.hasListedFlows || err == nil || len(counter.currentLinks) > 0
 	r.pendingHandshakes = counter.openHandshakes
-	r.knownConnections = counter.connections
+	maps.DeleteFunc(r.knownConnections, func(_ uint64, listedAt int64) bool {
+		return time.Since(time.Unix(listedAt, 0)) > knownConnectionTTL
+	})
+
 	result := traffic{hasListedFlows: r.hasListedFlows}
 	now := time.Now()
 	r.mergeLinks(counter, now)
@@ -259,7 +265,7 @@ type linkCounter struct {
 	*recorder
 	clients           func() *clientIndex
 	currentLinks      map[linkKey]*link
-	connections       map[uint64]bool
+	listedAt          int64 // Unix seconds
 	openHandshakes    map[connectionKey]bool
 	missedConnections bool
 	backendPorts      flows.ServicePorts // nil until the first denial
@@ -329,17 +335,17 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 	}
 }
 
-// noteConnection remembers a connection for the next listing, and reports whether the previous one lacked it.
+// noteConnection remembers a connection, and reports whether it is new. If there is no room, it is not counted.
 func (c *linkCounter) noteConnection(key connectionKey) (isNew bool) {
-	if len(c.connections) == maxKnownConnections {
+	hash := maphash.Comparable(c.hashSeed, key)
+	_, known := c.knownConnections[hash]
+	if !known && len(c.knownConnections) == maxKnownConnections {
 		c.missedConnections = true
 		return false
 	}
 
-	hash := maphash.Comparable(c.hashSeed, key)
-	isNew = !c.knownConnections[hash] && !c.connections[hash]
-	c.connections[hash] = true
-	return isNew
+	c.knownConnections[hash] = c.listedAt
+	return !known
 }
 
 // noteHandshake remembers a connection in the state "syn sent". Its SYN is unanswered if the previous listing had it in

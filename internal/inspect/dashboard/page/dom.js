@@ -120,6 +120,7 @@ function alike(old, next) {
   if (bare instanceof Element) {
     for (const mark of ["aria-pressed", "data-reached", "data-far", "data-near"]) bare.removeAttribute(mark);
   }
+  if (bare instanceof HTMLDetailsElement && next instanceof HTMLDetailsElement) bare.open = next.open; // the user's choice
   return bare.isEqualNode(next.cloneNode());
 }
 

@@ -7,7 +7,7 @@ import { reveal, setContent, showStart } from "./viewport.js";
 
 /** @import { Box, Edge, Problem, Query, ServiceMap, State, Verdict } from "./types.js" */
 /** @import { Frame } from "./layout.js" */
-/** @import { Rectangle, Route } from "./routing.js" */
+/** @import { Point, Rectangle, Route } from "./routing.js" */
 /**
  * @typedef {object} Item A box or an edge.
  * @property {string} box The ID of the box, or of the edge's destination.
@@ -93,7 +93,8 @@ function paint({ map, problems }) {
 
   // Failures get the best places for their labels, and are drawn last, so that no other edge covers them.
   const routes = routeEdges(map.edges.toSorted(worstFirst), layout.cells);
-  const used = boxes.map(b => centered(boxArea(b.id)));
+  const origins = routes.flatMap(route => route.origin ? originArea(route.origin) : []);
+  const used = [...boxes.map(b => boxArea(b.id)), ...origins].map(centered);
   const labels = routes.flatMap(route => edgeLabel(route, used) ?? []);
   const inReadingOrder = boxes.toSorted((a, b) => (a.namespace ?? "").localeCompare(b.namespace ?? "") ||
     boxArea(a.id).x - boxArea(b.id).x || boxArea(a.id).y - boxArea(b.id).y);
@@ -119,6 +120,9 @@ function boxArea(id) {
   const { column, row } = layout.cells.get(id) ?? { column: 0, row: 0 };
   return { x: left(column), y: top(row), width: grid.width, height: grid.height };
 }
+
+/** @param {Point} p The middle of the word "outside". */
+const originArea = p => ({ x: p.x - 24, y: p.y - 9, width: 48, height: 18 });
 
 /** @param {Rectangle} r */
 const centered = r => ({ ...r, x: r.x + r.width / 2, y: r.y + r.height / 2 });
@@ -181,8 +185,8 @@ function boxItem(b, edges) {
  * @param {Route} route
  * @returns {Item}
  */
-function edgeItem({ edge, start }) {
-  const source = edge.from === outsideID ? { x: start.x - 50, y: start.y, width: 0, height: 0 } : boxArea(edge.from);
+function edgeItem({ edge, origin }) {
+  const source = origin ? originArea(origin) : boxArea(edge.from);
   return {
     box: edge.to,
     question: edge.question,
@@ -251,15 +255,12 @@ function nameSize(name) {
 }
 
 /** @param {Route} route */
-function edgeButton({ edge, d, start, tip, heading }) {
+function edgeButton({ edge, d, head, origin }) {
   const label = [`${edge.from} to ${edge.to}`, ...edge.labels, edge.observed ? "seen" : "declared", verdictText(edge)]
     .filter(Boolean).join(", ");
   const isIdle = !edge.perMinute && !edge.connections;
   const kind = !edge.observed ? "edge declared" : isIdle ? "edge idle" : "edge";
-  const stub = edge.from !== outsideID ? [] : [
-    shape("rect", { class: "origin", x: start.x - 48, y: start.y - 9, width: 48, height: 18, rx: 9 }),
-    shape("text", { class: "origin", x: start.x - 24, y: start.y }, "outside"),
-  ];
+  const stub = origin ? [shape("rect", { ...originArea(origin), rx: 9 }), shape("text", origin, "outside")] : [];
 
   // The rate is in no attribute, because a change there would replace the edge under the mouse.
   return shape("g", {
@@ -267,7 +268,7 @@ function edgeButton({ edge, d, start, tip, heading }) {
     "data-key": edgeKey(edge), "data-source": edge.from, "data-target": edge.to, "data-outcome": edge.outcome,
   },
   shape("title", {}, [label, ...traffic(edge)].join("\n")),
-  curve(d, "reach"), curve(d, "line"), curve(`M${tip.x} ${tip.y} l${-8 * heading} -4 v8 z`, "head"), ...stub);
+  curve(d, "reach"), curve(d, "line"), curve(head, "head"), ...stub);
 }
 
 const compact = new Intl.NumberFormat("en", { notation: "compact" });

@@ -62,7 +62,8 @@ function problemItem(p) {
       el("i", { "role": "img", "aria-label": p.outcome === "fails" ? "failure" : "warning" }, signs[p.outcome]),
       el("span", { class: "subject" }, ...p.subject.split(/(?<=→)/).map(part => el("span", {}, part)))),
     el("p", { class: "cause" }, ...prose(p.cause)),
-    p.fix && el("p", { class: "fix" }, el("b", {}, "Fix "), ...prose(p.fix)),
+    p.fix && el("p", {}, el("b", {}, "Fix "), el("span", { class: "fix" }, ...prose(p.fix))),
+    p.yaml && el("details", {}, el("summary", { "data-key": "yaml/" + p.id }, "YAML"), el("pre", {}, p.yaml)),
     ...p.effects.map(text => el("p", { class: "effect" }, text)),
     sinceElement(p));
 }

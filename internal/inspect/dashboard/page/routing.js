@@ -18,15 +18,13 @@ import { grid } from "./layout.js";
  * @typedef {object} Route
  * @property {Edge} edge
  * @property {string} d The SVG path.
- * @property {Point} start
- * @property {Point} tip
- * @property {number} heading 1 if the arrow points to the right, and -1 otherwise.
+ * @property {string} head The SVG path of the arrowhead.
+ * @property {Point} [origin] For an edge from outside, the middle of the word "outside".
  * @property {Point[]} spots Places for a label, the best first.
  */
 
 /** An edge from outside is a short arrow before its destination, so that no line must cross the whole map. */
 export const outsideID = "outside";
-const stubLength = 26;
 const arrowLength = 7;
 
 /** @param {number} column */
@@ -46,13 +44,16 @@ const middle = row => top(row) + grid.height / 2;
  */
 export function routeEdges(edges, cells) {
   const taken = new Set([...cells.values()].map(c => `${c.column} ${c.row}`));
-  const courses = edges.map(edge => {
-    const [from, to] = /** @type {[Cell, Cell]} */ ([cells.get(edge.from), cells.get(edge.to)]);
-    return { edge, lanes: edge.from === outsideID ? [side(to, -1)] : lanesBetween(from, to, taken) };
-  });
+  const cellOf = (/** @type {string} */ id) => /** @type {Cell} */ (cells.get(id));
+  const courses = new Map(edges.filter(e => e.from !== outsideID)
+    .map(e => [e, lanesBetween(cellOf(e.from), cellOf(e.to), taken)]));
+  spreadLanes([...courses.values()]);
 
-  spreadLanes(courses.map(c => c.lanes));
-  return courses.map(({ edge, lanes }) => lanes.length === 1 ? stubRoute(edge, lanes[0]) : curvedRoute(edge, lanes));
+  const usedPlaces = new Set([...courses.values()].flat().map(lane => lane.place));
+  return edges.map(edge => {
+    const lanes = courses.get(edge);
+    return lanes ? curvedRoute(edge, lanes) : stubRoute(edge, cellOf(edge.to), usedPlaces);
+  });
 }
 
 /**
@@ -104,15 +105,31 @@ function spreadLanes(courses) {
 }
 
 /**
+ * stubRoute returns a short arrow that enters a box from the left, or from above if other lines are in the way.
  * @param {Edge} edge
- * @param {Lane} lane
+ * @param {Cell} to
+ * @param {Set<string>} usedPlaces
  * @returns {Route}
  */
-function stubRoute(edge, { x1, y }) {
-  const start = { x: x1 - stubLength, y };
-  const spots = [18, -18].map(dy => ({ x: x1 - 42, y: y + dy }));
-  return { edge, d: `M${start.x} ${y} H${x1 - arrowLength}`, start, tip: { x: x1, y }, heading: 1, spots };
+function stubRoute(edge, to, usedPlaces) {
+  const entry = side(to, -1);
+  if (!usedPlaces.has(entry.place) && !usedPlaces.has(side({ ...to, column: to.column - 1 }, 1).place)) {
+    const { x1: x, y } = entry;
+    const spots = [18, -18].map(dy => ({ x: x - 46, y: y + dy }));
+    return { edge, d: `M${x - 26} ${y} H${x - arrowLength}`, head: arrowhead(x, y, 1), origin: { x: x - 50, y }, spots };
+  }
+
+  const [x, y] = [left(to.column) + grid.width - 44, top(to.row)];
+  const origin = { x, y: y - 23 };
+  return { edge, d: `M${x} ${y - 14} v7`, head: `M${x} ${y} l-4 -8 h8 z`, origin, spots: [{ x: x + 56, y: y - 23 }] };
 }
+
+/**
+ * @param {number} x
+ * @param {number} y
+ * @param {number} heading 1 for an arrow to the right, and -1 for one to the left.
+ */
+const arrowhead = (x, y, heading) => `M${x} ${y} l${-8 * heading} -4 v8 z`;
 
 /**
  * @param {Edge} edge
@@ -141,8 +158,7 @@ function curvedRoute(edge, lanes) {
     }
   });
 
-  const [start, tip] = [first, last].map(lane => ({ x: lane.x1, y: lane.y }));
-  return { edge, d, start, tip, heading, spots: [...onStraights, ...onBends] };
+  return { edge, d, head: arrowhead(last.x1, last.y, heading), spots: [...onStraights, ...onBends] };
 }
 
 /**

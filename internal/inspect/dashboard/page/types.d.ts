@@ -51,6 +51,7 @@ export interface Problem {
   subject: string;
   cause: string;
   fix: string;
+  yaml?: string;
   effects: string[];
   since: number;
   mayBeOlder?: boolean;
