@@ -82,6 +82,7 @@ func TestPromisesOfJSON(t *testing.T) {
 	today.AddJSON("explain --all", reflect.TypeFor[check.Report]())
 	today.AddJSON("explain", reflect.TypeFor[explain.Result]())
 	today.AddJSON("flows", reflect.TypeFor[flows.Flow]())
+	today.AddJSON("flows --l7", reflect.TypeFor[flows.L7Count]())
 	today.AddJSON("image list", reflect.TypeOf((*controlsocket.Client).Images).Out(0))
 	today.AddJSON("migrate cluster", reflect.TypeFor[preflight.Report]())
 	today.AddJSON("migrate ingress", reflect.TypeOf(ingress.Check).Out(0))

@@ -45,7 +45,7 @@ type installation struct {
 	nodes  map[int]*world
 }
 
-const outsider, backend = 10, 11 // machines on the LAN
+const outsider, backend, dnsPod, ingressPod = 10, 11, 21, 22 // machines on the LAN
 
 func newInstallation(t *testing.T, nodes int) *installation {
 	c := &installation{lanCluster: &lanCluster{t: t, lan: netnstest.NewNamespace(t, "lan"), api: feed.New()},
@@ -182,10 +182,10 @@ func TestCommandsAskThePodsOfACluster(t *testing.T) {
 	}
 	c.startAgent(1, "agent-1")
 	c.startAgent(2, "agent-2")
-	c.startPod(c.machineWith(21, c.newAccount().ServeHTTP), podapi.Pod("dns", "kube-system", "dns-1", "node1"),
+	c.startPod(c.machineWith(dnsPod, c.newAccount().ServeHTTP), podapi.Pod("dns", "kube-system", "dns-1", "node1"),
 		"--workload=dns")
-	c.startPod(c.machineWith(22, c.newAccount().ServeHTTP), podapi.Pod("ingress", "minato-system", "ingress-1", "node2"),
-		"--workload=ingress")
+	c.startPod(c.machineWith(ingressPod, c.newAccount().ServeHTTP),
+		podapi.Pod("ingress", "minato-system", "ingress-1", "node2"), "--workload=ingress")
 	proxies := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Namespace: "minato-system", Name: "minato-ingress"},
 		Status: appsv1.DeploymentStatus{ReadyReplicas: 1}}
 	proxies.Spec.Template.Labels = map[string]string{"app.kubernetes.io/name": "minato-ingress", "minato.io/class": "minato"}
@@ -233,6 +233,7 @@ func TestCommandsAskThePodsOfACluster(t *testing.T) {
 		"^counted by the kernel of "+announcer,
 		"the agent of node. receives heartbeats from node.$", "!^kernel", "!own proxy decides", "!has programmed")
 	c.expectFlows()
+	c.expectReports(lan)
 	c.expectKernel()
 
 	netnstest.Run(t, c.nodes[1].node, "sysctl", "-qw", "net.ipv4.ip_forward=0")
@@ -245,6 +246,7 @@ func TestCommandsAskThePodsOfACluster(t *testing.T) {
 	c.expect("status", 0, `^node1 agent-1 \(image v1\) .* Ready, but not asked`, " dns yes 2 ok$",
 		"^not checked: .*"+right)
 	c.expect("diff", 1, "^minato: not checked: node1, node2: "+right)
+	c.expect("flows --l7", 1, "^not watched: .*ingress-1: "+right, "!no route")
 	c.expect("explain 10.96.0.1:80", 0, "^verdict delivered", right, "!^counted")
 }
 

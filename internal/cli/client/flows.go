@@ -1,7 +1,9 @@
 package client
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"net/url"
 	"strings"
 
@@ -9,23 +11,31 @@ import (
 
 	"minato/internal/inspect/installed"
 	"minato/internal/sys/controlsocket"
+	"minato/internal/text/layout"
 )
 
 func flowsCommand(o *Options) *cobra.Command {
 	var node, namespace, output string
-	var watch bool
+	var watch, l7 bool
 	var cluster Installation
 	var text textOutput
 	c := &cobra.Command{
 		Use:   "flows [svc/NAME|NAMESPACE/NAME]",
 		Short: "Show live connections to Services, and why they go to their backends",
 		Long: "Reads the connection tracking table of every node. On a terminal, it prints one row for each client\n" +
-			"workload, Service and outcome, failures first. With -v or --watch, and in a pipe, it lists single connections:\n" +
-			"LEFT is how long the kernel remembers the connection without another packet, and REASON says why it goes to\n" +
-			"its backend. With -o json, each line is one JSON object.",
-		Example: "  minato flows svc/nginx\n  minato flows --watch -o json\n  minato flows svc/nginx --context production",
-		Args:    cobra.MaximumNArgs(1),
+			"workload, Service and outcome, failures first. This summary also counts the recent HTTP requests of Ingresses\n" +
+			"and routes, and the DNS queries for Services that do not exist.\n\n" +
+			"With -v or --watch, and in a pipe, it lists single connections: LEFT is how long the kernel remembers the\n" +
+			"connection without another packet, and REASON says why it goes to its backend. With -o json, each line is one\n" +
+			"JSON object.",
+		Example: "  minato flows svc/nginx\n  minato flows --watch -o json\n  minato flows --l7 -o json\n" +
+			"  minato flows svc/nginx --context production",
+		Args: cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
+			if l7 && watch {
+				return UsageError(errors.New("--l7 lists counts, which --watch cannot follow; use only one of them"))
+			}
+
 			selector := strings.Join(args, "")
 			text.adaptToTerminal(c, output)
 			if cluster.shouldQueryPods() {
@@ -37,6 +47,7 @@ func flowsCommand(o *Options) *cobra.Command {
 					Watch:         watch,
 					TerminalWidth: text.Width,
 					Verbose:       text.Verbose,
+					L7:            l7,
 				}
 				warn := func(lost error) { fmt.Fprintln(c.ErrOrStderr(), "minato:", lost) }
 				return cluster.withCluster(func(in *installed.Cluster) (bool, error) {
@@ -54,7 +65,18 @@ func flowsCommand(o *Options) *cobra.Command {
 			if watch {
 				q.Set("watch", "true")
 			}
-			return cluster.printResponse(c.Context(), "/flows", q, c.OutOrStdout())
+			if l7 {
+				q.Set("l7", "true")
+			}
+			if err := cluster.printResponse(c.Context(), "/flows", q, c.OutOrStdout()); err != nil {
+				return err
+			}
+
+			isSummary := text.IsCompact() && !watch
+			if l7 || isSummary {
+				warnIfConnectionsOnly(c, &cluster, text.Width)
+			}
+			return nil
 		},
 	}
 
@@ -62,8 +84,19 @@ func flowsCommand(o *Options) *cobra.Command {
 	c.Flags().StringVarP(&namespace, "namespace", "n", "",
 		"namespace of svc/NAME (default \"default\"); without a Service, summarize only this namespace")
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running, and print connections as they open and close")
+	c.Flags().BoolVar(&l7, "l7", false,
+		"also list HTTP requests and failed DNS names with -v, in a pipe and in JSON; not with --watch")
 	text.addVerboseFlag(c, "on a terminal, list single connections instead of a summary")
 	o.AddInstallationFlags(c, &cluster)
 	addDefaultOutputFlag(c, &output)
 	return c
+}
+
+// warnIfConnectionsOnly warns if the instance runs an older release, which lists only connections and ignores --l7.
+func warnIfConnectionsOnly(c *cobra.Command, cluster *Installation, width int) {
+	err := cluster.printResponse(c.Context(), controlsocket.ObservedPath, nil, io.Discard)
+	if errors.Is(err, controlsocket.ErrNotFound) {
+		const text = "the running minato is too old to report requests and failed names; upgrade it"
+		fmt.Fprintln(c.ErrOrStderr(), layout.Wrap("not watched: ", text, width))
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"minato/internal/model"
 	"minato/internal/text/layout"
@@ -44,7 +45,14 @@ type Observation struct {
 	Destination string     // such as "shop/web:80"
 	Outcome     Outcome
 	Count       int
-	Detail      string // the cause of a failure
+	Detail      string        // the cause of a failure
+	Age         time.Duration // time since the last event; 0 if it is unknown
+}
+
+// InvolvesNamespace reports whether the traffic comes from or goes to a namespace. The empty name matches all traffic.
+func (o Observation) InvolvesNamespace(namespace string) bool {
+	prefix := namespace + "/"
+	return namespace == "" || strings.HasPrefix(o.Client, prefix) || strings.HasPrefix(o.Destination, prefix)
 }
 
 // Summary adds up observations, in one row for each client workload, destination and outcome. Clients without a known
@@ -64,6 +72,7 @@ type summaryKey struct {
 type summaryRow struct {
 	summaryKey
 	count       int
+	age         time.Duration       // the smallest Age
 	clientAddrs map[netip.Addr]bool // only for clients without a known workload
 	details     map[string]bool
 }
@@ -71,10 +80,12 @@ type summaryRow struct {
 // maxDetails is the number of different causes that one row lists.
 const maxDetails = 2
 
+// minShownAge is the age from which a failure says when it was last seen, because it may have been fixed since.
+const minShownAge = 30 * time.Second
+
 // Add counts an observation.
 func (s *Summary) Add(o Observation) {
-	prefix := s.Namespace + "/"
-	if s.Namespace != "" && !strings.HasPrefix(o.Client, prefix) && !strings.HasPrefix(o.Destination, prefix) {
+	if !o.InvolvesNamespace(s.Namespace) {
 		return
 	}
 
@@ -84,11 +95,12 @@ func (s *Summary) Add(o Observation) {
 	key := summaryKey{o.Client, o.Destination, o.Outcome}
 	row := s.rows[key]
 	if row == nil {
-		row = &summaryRow{summaryKey: key, clientAddrs: map[netip.Addr]bool{}, details: map[string]bool{}}
+		row = &summaryRow{summaryKey: key, age: o.Age, clientAddrs: map[netip.Addr]bool{}, details: map[string]bool{}}
 		s.rows[key] = row
 	}
 
 	row.count += o.Count
+	row.age = min(row.age, o.Age)
 	if o.Client == "" {
 		row.clientAddrs[o.ClientAddr] = true
 	}
@@ -108,6 +120,7 @@ func (s *Summary) Print(w io.Writer, width int) error {
 			cmp.Compare(a.client, b.client),
 			cmp.Compare(a.destination, b.destination),
 			cmp.Compare(a.outcome.Name, b.outcome.Name),
+			cmp.Compare(a.outcome.Unit, b.outcome.Unit),
 		)
 	})
 
@@ -117,6 +130,9 @@ func (s *Summary) Print(w io.Writer, width int) error {
 		// Conntrack also lists the connections that a NetworkPolicy drops, but the backend is not to blame for those.
 		if row.outcome == outcomeNoReply && s.rows[summaryKey{row.client, row.destination, outcomeDenied}] != nil {
 			details = []string{"probably the denied connections"}
+		}
+		if row.outcome.Severity == Failure && row.age >= minShownAge {
+			details = slices.Insert(details, 0, fmt.Sprintf("last seen %s ago", row.age))
 		}
 		table.AddRowWithDetail(strings.Join(details, "; "), row.clientText(), row.destination, row.outcome.Name,
 			row.countText())

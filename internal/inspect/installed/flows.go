@@ -18,7 +18,9 @@ import (
 	"minato/internal/inspect/flows"
 	"minato/internal/inspect/flows/printer"
 	"minato/internal/inspect/report"
+	"minato/internal/inspect/show"
 	"minato/internal/model"
+	"minato/internal/model/observed"
 	"minato/internal/source/kube"
 	"minato/internal/sys/controlsocket"
 )
@@ -27,6 +29,7 @@ import (
 type flowList struct {
 	*Cluster
 	query          url.Values
+	service        model.ServiceName // the Service that the query selects; zero for all
 	isWatch        bool
 	cancelRequests context.CancelCauseFunc // called when writing the output fails
 
@@ -37,10 +40,18 @@ type flowList struct {
 
 // Flows prints the connections of q.Node, or of all nodes. With q.Watch it continues until ctx is canceled or no node
 // is left, and calls lost for each node that stops responding. The error names the nodes whose connections are missing.
+//
+// A summary, and any output with q.L7, also has the HTTP requests and failed names that the pods on these nodes report.
 func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer, lost func(error)) error {
-	nodes, err := c.listAgentNodes(ctx, q.Node)
+	pods, forbidden, err := c.findPods(ctx, q.Node)
 	if err != nil {
 		return err
+	}
+
+	out := printer.NewWriter(w, q.Output, q.Watch, printer.TerminalOf(q))
+	nodes := groupAgentsByNode(pods)
+	if len(nodes) == 0 && !out.WantsReports() {
+		return errNoAgent
 	}
 	if q.Watch && len(nodes) > maxParallelRequests {
 		return fmt.Errorf("--watch follows at most %d nodes, and this cluster has %d; choose one with --node",
@@ -55,11 +66,19 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 		Cluster:        c,
 		isWatch:        q.Watch,
 		cancelRequests: stop,
-		out:            printer.NewWriter(w, q.Output, q.Watch, printer.TerminalOf(q)),
+		out:            out,
+		service:        show.ParseSelector(q),
 		query:          url.Values{"selector": {q.Selector}, "namespace": {q.Namespace}},
 	}
 	if q.Watch {
 		l.query.Set("watch", "true")
+	}
+
+	// Ask for the reports meanwhile, so that a dead node is waited for only once.
+	var reports observed.Reports
+	var observing sync.WaitGroup
+	if out.WantsReports() {
+		observing.Go(func() { reports = c.observePods(ctx, &podList{pods: pods, forbidden: forbidden}, c.Timeout) })
 	}
 
 	errs := make([]error, len(nodes))
@@ -89,11 +108,13 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 			})
 		}
 	})
-	return l.finish(ctx, nodes, errs)
+
+	observing.Wait()
+	return l.finish(ctx, nodes, errs, reports)
 }
 
 // finish completes the output and returns the command's overall error. errs has one element per node.
-func (l *flowList) finish(ctx context.Context, nodes []node, errs []error) error {
+func (l *flowList) finish(ctx context.Context, nodes []node, errs []error, reports observed.Reports) error {
 	if err := context.Cause(ctx); err != nil {
 		if l.isWatch && errors.Is(err, context.Canceled) {
 			return nil
@@ -110,14 +131,32 @@ func (l *flowList) finish(ctx context.Context, nodes []node, errs []error) error
 		return errors.New("no node is left to watch")
 	}
 
+	if l.out.WantsReports() {
+		if err := l.out.WriteReports(reports, l.service, l.findClientWorkloads(ctx, reports)); err != nil {
+			return err
+		}
+	}
+
 	missing := unreachedNodesError(nodes, errs)
+	if len(nodes) == 0 {
+		missing = errNoAgent
+	}
 	if missing != nil {
 		l.emptyReason = "" // do not explain an empty list: the missing nodes may have connections
 	}
 	return errors.Join(l.out.End(l.emptyReason), missing)
 }
 
-// nodeClients has the "namespace/name" of a node's pods and of their workloads, by the pods' IPs.
+// findClientWorkloads returns the workloads by IP if a report has failed names. The client of a DNS pod may be on any
+// node.
+func (l *flowList) findClientWorkloads(ctx context.Context, reports observed.Reports) map[netip.Addr]string {
+	if !slices.ContainsFunc(reports.Reports, func(r observed.Report) bool { return len(r.FailedNames) > 0 }) {
+		return nil
+	}
+	return l.listClients(ctx, "").workloads
+}
+
+// nodeClients has the "namespace/name" of pods and of their workloads, by the pods' IPs.
 type nodeClients struct {
 	pods, workloads map[netip.Addr]string
 }
@@ -132,15 +171,19 @@ func (l *flowList) requestNodeFlows(ctx context.Context, n node) (body io.ReadCl
 	if err != nil {
 		return nil, clients, err
 	}
+	return body, l.listClients(ctx, "spec.nodeName="+n.name), nil
+}
 
+// listClients looks up the pods that match a field selector. It ignores errors, because the output is still useful
+// without pod names.
+func (l *flowList) listClients(ctx context.Context, fieldSelector string) (clients nodeClients) {
 	ctx, cancel := context.WithTimeout(ctx, l.Timeout)
 	defer cancel()
 
 	list, err := l.api.CoreV1().Pods(metav1.NamespaceAll).List(ctx,
-		metav1.ListOptions{FieldSelector: "spec.nodeName=" + n.name, ResourceVersion: "0"})
+		metav1.ListOptions{FieldSelector: fieldSelector, ResourceVersion: "0"})
 	if err != nil {
-		// The flows are still useful without pod names.
-		return body, clients, nil
+		return clients
 	}
 
 	var pods []model.Pod
@@ -157,7 +200,7 @@ func (l *flowList) requestNodeFlows(ctx context.Context, n node) (body io.ReadCl
 		}
 	}
 	clients.workloads = flows.WorkloadsByAddr(pods)
-	return body, clients, nil
+	return clients
 }
 
 // printFlows prints the connections that a node sends. It returns nil at the end of a complete list.

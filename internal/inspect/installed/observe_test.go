@@ -7,14 +7,18 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/inspect/report"
+	"minato/internal/model"
 	"minato/internal/model/observed"
 	"minato/internal/sys/controlsocket"
 	"minato/test/podapi"
@@ -143,5 +147,70 @@ func TestReportsNeedThePermissionsOfFlows(t *testing.T) {
 	err := w.open("").Flows(t.Context(), controlsocket.Query{Output: controlsocket.OutputJSON}, io.Discard, nil)
 	if !strings.Contains(fmt.Sprint(err), reason) {
 		t.Errorf("flows: %v", err)
+	}
+}
+
+// addTypo adds a DNS pod on node1, which has seen a client on node2 ask for shop/wbe.
+func (w world) addTypo() {
+	const ip = "10.0.2.1"
+	w.Add(&corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "cart"},
+		Spec:       corev1.PodSpec{NodeName: "node2"},
+		Status:     corev1.PodStatus{Phase: corev1.PodRunning, PodIP: ip, PodIPs: []corev1.PodIP{{IP: ip}}},
+	}, nil)
+
+	name := observed.FailedName{
+		Client:  netip.MustParseAddr(ip),
+		Service: model.ServiceName{Namespace: "shop", Name: "wbe"},
+		Similar: model.ServiceName{Namespace: "shop", Name: "web"},
+		Tally:   observed.Tally{Count: 2},
+	}
+	w.Add(podapi.Pod(WorkloadDNS, "kube-system", "dns", "node1"),
+		observing(report.Pod{}, observed.Report{ServesDNS: true, FailedNames: []observed.FailedName{name}}))
+}
+
+func TestTheSummaryJoinsOldAgentsAndNewPods(t *testing.T) {
+	w := newWorld(t)
+	w.addTypo()
+	w.agent("node1", observing(proxy, observed.Report{}))
+	w.agent("node2", withoutObserved(dnsAgent,
+		`{"protocol":"tcp","client":"10.0.2.1:1","service":"shop/api","frontend":"10.96.0.1:80"}`))
+
+	const (
+		name       = "shop/cart shop/wbe unknown name 2 queries there is no such Service; did you mean shop/web?"
+		connection = "shop/cart shop/api:80 ok 1"
+		old        = "not watched: pod minato-system/agent-node2: too old"
+	)
+	for _, c := range []struct {
+		query controlsocket.Query
+		want  []string
+	}{
+		{controlsocket.Query{}, []string{name, connection, old}},
+		{controlsocket.Query{Node: "node1"}, []string{name}},
+		{controlsocket.Query{Node: "node2"}, []string{connection, old}},
+		{controlsocket.Query{Selector: "svc/web", Namespace: "shop"}, []string{name, connection, old}},
+		{controlsocket.Query{Selector: "shop/api"}, []string{connection, old}},
+	} {
+		c.query.Output, c.query.TerminalWidth = controlsocket.OutputText, 200
+		var out strings.Builder
+		if err := w.open("").Flows(t.Context(), c.query, &out, nil); err != nil {
+			t.Fatal(err)
+		}
+		for _, line := range []string{name, connection, old} {
+			if want := slices.Contains(c.want, line); strings.Contains(squeezed(out.String()), line) != want {
+				t.Errorf("%+v: want %q: %t\n%s", c.query, line, want, &out)
+			}
+		}
+	}
+}
+
+func TestDNSPodsReportNamesWithoutAnyAgent(t *testing.T) {
+	w := newWorld(t)
+	w.addTypo()
+
+	var out strings.Builder
+	err := w.open("").Flows(t.Context(), controlsocket.Query{Output: controlsocket.OutputJSON, L7: true}, &out, nil)
+	if !errors.Is(err, errNoAgent) || !strings.Contains(out.String(), `"service":"shop/wbe"`) {
+		t.Errorf("got %v and:\n%s", err, &out)
 	}
 }

@@ -192,8 +192,10 @@ func (c *Cluster) listAgentNodes(ctx context.Context, only string) ([]node, erro
 	if nodes := groupAgentsByNode(pods); len(nodes) > 0 {
 		return nodes, nil
 	}
-	return nil, errors.New("minato has no agent here, so it programs no kernel; `minato status` lists the pods")
+	return nil, errNoAgent
 }
+
+var errNoAgent = errors.New("minato has no agent here, so it programs no kernel; `minato status` lists the pods")
 
 // tryAgents calls f for each agent of the node, newest first, until one answers. During a rolling update, only the
 // agent that currently serves the node does. If all fail, it returns the error of the oldest agent, which is most

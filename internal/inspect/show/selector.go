@@ -13,20 +13,24 @@ import (
 // ResolveService finds the Service named by q.Selector, which is svc/NAME, svc/NAMESPACE/NAME, NAMESPACE/NAME or NAME.
 // For an empty selector it returns an empty name, which stands for all Services.
 func ResolveService(s *model.Snapshot, q controlsocket.Query) (n model.ServiceName, err error) {
-	if q.Selector == "" {
-		return n, nil
-	}
-
-	name := strings.TrimPrefix(strings.TrimPrefix(q.Selector, "service/"), "svc/")
-	n = model.ServiceName{Namespace: cmp.Or(q.Namespace, "default"), Name: name}
-	if namespace, rest, ok := strings.Cut(name, "/"); ok {
-		n = model.ServiceName{Namespace: namespace, Name: rest}
-	}
-
-	if s.Service(n) == nil {
+	n = ParseSelector(q)
+	if q.Selector != "" && s.Service(n) == nil {
 		return n, NotFoundError(s, n)
 	}
 	return n, nil
+}
+
+// ParseSelector is like ResolveService, but does not check that the Service exists.
+func ParseSelector(q controlsocket.Query) model.ServiceName {
+	if q.Selector == "" {
+		return model.ServiceName{}
+	}
+
+	name := strings.TrimPrefix(strings.TrimPrefix(q.Selector, "service/"), "svc/")
+	if namespace, rest, ok := strings.Cut(name, "/"); ok {
+		return model.ServiceName{Namespace: namespace, Name: rest}
+	}
+	return model.ServiceName{Namespace: cmp.Or(q.Namespace, "default"), Name: name}
 }
 
 // ResolveFilter is like ResolveService, but also accepts the selector NAMESPACE/, for all Services of a namespace. The

@@ -118,11 +118,17 @@ func (c control) handleDiff(ctx context.Context, q controlsocket.Query, w io.Wri
 
 // observe returns what the HTTP proxies and DNS servers of all nodes have recently seen.
 func (c control) observe(ctx context.Context) (observed.Reports, error) {
-	var result observed.Reports
+	return c.observeNodes(""), ctx.Err()
+}
+
+// observeNodes returns the report of one node, or those of all nodes if only is empty.
+func (c control) observeNodes(only string) (result observed.Reports) {
 	for _, n := range c.Fleet.Nodes {
-		result.Reports = append(result.Reports, n.Services.Observe())
+		if only == "" || only == n.Name {
+			result.Reports = append(result.Reports, n.Services.Observe())
+		}
 	}
-	return result, ctx.Err()
+	return result
 }
 
 // handleObserved writes the nodes' reports as a JSON array.
@@ -151,6 +157,7 @@ func (c control) handleFlows(ctx context.Context, q controlsocket.Query, w io.Wr
 		PodNames:          map[netip.Addr]string{},
 		Denials:           c.Policies.Denials,
 		PolicyMode:        c.Settings.NetworkPolicyMode,
+		Observe:           func() observed.Reports { return c.observeNodes(q.Node) },
 	}
 	if q.Node != "" {
 		if _, err := c.Fleet.LookupNode(q.Node); err != nil {

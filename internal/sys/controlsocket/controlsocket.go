@@ -49,6 +49,7 @@ type Query struct {
 	TerminalWidth int    // the columns of the client's terminal; 0 if it has none
 	Verbose       bool   // do not shorten the output on a terminal
 	Strict        bool   // explain: use a separate exit code if the result is uncertain
+	L7            bool   // flows: also list HTTP requests and failed DNS names
 }
 
 // SelectNamespace makes a query of show select all Services of a namespace. It uses the selector, because older
@@ -268,6 +269,7 @@ func parseQuery(r *http.Request) Query {
 		TerminalWidth: width,
 		Verbose:       v.Get("verbose") == "true",
 		Strict:        v.Get("strict") == "true",
+		L7:            v.Get("l7") == "true",
 	}
 }
 

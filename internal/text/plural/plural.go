@@ -8,9 +8,13 @@ import (
 
 // Count returns a number with its noun, such as "1 node" or "2 nodes".
 func Count(n int, noun string) string {
-	if n != 1 && strings.HasSuffix(noun, "ss") {
+	switch {
+	case n == 1:
+	case strings.HasSuffix(noun, "ss"):
 		noun += "es"
-	} else if n != 1 {
+	case strings.HasSuffix(noun, "ry"):
+		noun = strings.TrimSuffix(noun, "y") + "ies"
+	default:
 		noun += "s"
 	}
 	return strconv.Itoa(n) + " " + noun

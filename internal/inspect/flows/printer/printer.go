@@ -13,6 +13,7 @@ import (
 	"minato/internal/inspect/flows"
 	"minato/internal/model"
 	"minato/internal/model/netpol"
+	"minato/internal/model/observed"
 	"minato/internal/sys/wake"
 )
 
@@ -42,6 +43,10 @@ type Config struct {
 	// Denials returns the recent NetworkPolicy denials, and the nodes that could not record all of theirs. It may be nil.
 	Denials    func() (all []netpol.Denial, missed []string)
 	PolicyMode netpol.Mode
+
+	// Observe returns the HTTP requests and failed names of the Nodes. It is called only if the output includes them, and
+	// may be nil.
+	Observe func() observed.Reports
 }
 
 type printer struct {
@@ -76,6 +81,11 @@ func Print(ctx context.Context, w io.Writer, cfg Config) error {
 	denials, missed := p.listDenials()
 	if err := p.printDenials("", denials, missed); err != nil {
 		return err
+	}
+	if cfg.Observe != nil && p.out.WantsReports() {
+		if err := p.out.WriteReports(cfg.Observe(), cfg.ServiceFilter, cfg.Workloads); err != nil {
+			return err
+		}
 	}
 	return p.out.End(EmptyListMessage(cfg.Snapshot().Service(cfg.ServiceFilter)))
 }

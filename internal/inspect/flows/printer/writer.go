@@ -17,11 +17,12 @@ const EventMissed = "missed"
 type Terminal struct {
 	layout.Layout
 	Namespace string // if set, the summary has only the traffic from or to this namespace
+	L7        bool   // add HTTP requests and failed names, which a summary always has; Namespace limits them too
 }
 
 // TerminalOf returns the Terminal of a request.
 func TerminalOf(q controlsocket.Query) Terminal {
-	t := Terminal{Layout: layout.Layout{Width: q.TerminalWidth, Verbose: q.Verbose}}
+	t := Terminal{Layout: layout.Layout{Width: q.TerminalWidth, Verbose: q.Verbose}, L7: q.L7}
 	// With a selector, the namespace only completes the name of the Service.
 	if q.Selector == "" {
 		t.Namespace = q.Namespace
@@ -31,17 +32,21 @@ func TerminalOf(q controlsocket.Query) Terminal {
 
 // Writer writes connections as a summary, as a table, or as one object per line. It is not safe for concurrent use.
 type Writer struct {
-	w       io.Writer
-	format  string
-	width   int
-	table   *flows.TableWriter // writes to w; nil if the output is JSON or YAML
-	summary *flows.Summary     // if set, it collects the flows instead of table
+	w        io.Writer
+	format   string
+	terminal Terminal
+	table    *flows.TableWriter // writes to w; nil if the output is JSON or YAML
+	summary  *flows.Summary     // if set, it collects the flows instead of table
+
+	// WriteReports sets these if the output is text.
+	l7Counts  []flows.L7Count
+	unwatched []string
 }
 
 // NewWriter returns a Writer for one of controlsocket's output formats. On a terminal, it summarizes a list unless the
 // user has asked for single connections.
 func NewWriter(w io.Writer, output string, watch bool, terminal Terminal) *Writer {
-	out := &Writer{w: w, format: output, width: terminal.Width}
+	out := &Writer{w: w, format: output, terminal: terminal}
 	if output != controlsocket.OutputText {
 		return out
 	}
@@ -76,7 +81,7 @@ func (w *Writer) WriteFlow(f flows.Flow) error {
 func (w *Writer) WriteMissed(node string) error {
 	const text = "events were lost; this list is incomplete"
 	if w.table != nil {
-		_, err := fmt.Fprintln(w.w, layout.Wrap(node+": ", text, w.width))
+		_, err := fmt.Fprintln(w.w, layout.Wrap(node+": ", text, w.terminal.Width))
 		return err
 	}
 	return w.writeObject(map[string]string{"event": EventMissed, "node": node, "reason": text})
@@ -84,16 +89,29 @@ func (w *Writer) WriteMissed(node string) error {
 
 // End finishes a list. If the table has no rows, it prints emptyMessage instead, or nothing if that is "".
 func (w *Writer) End(emptyMessage string) error {
+	var err error
 	switch {
 	case w.summary != nil:
-		return w.endSummary(emptyMessage)
-	case w.table == nil, w.table.IsEmpty() && emptyMessage == "":
-		return nil
-	case w.table.IsEmpty():
-		_, err := fmt.Fprintln(w.w, emptyMessage)
+		err = w.endSummary(emptyMessage)
+	case w.table != nil:
+		err = w.endTable(emptyMessage)
+	}
+	if err != nil {
 		return err
 	}
-	return w.table.Flush()
+	return w.printUnwatched()
+}
+
+func (w *Writer) endTable(emptyMessage string) (err error) {
+	if !w.table.IsEmpty() {
+		err = w.table.Flush()
+	} else if emptyMessage != "" {
+		_, err = fmt.Fprintln(w.w, emptyMessage)
+	}
+	if err != nil || !w.terminal.L7 {
+		return err
+	}
+	return w.printL7Table()
 }
 
 // summaryFooter names the failure that a summary cannot show, so that a table full of "ok" does not mislead.
@@ -101,6 +119,7 @@ const summaryFooter = "-v lists single connections. Refused connections are not 
 	"look for their cause with `minato explain --all -A`."
 
 func (w *Writer) endSummary(emptyMessage string) error {
+	w.addL7Counts(w.summary)
 	if w.summary.IsEmpty() {
 		if emptyMessage == "" {
 			return nil
@@ -108,14 +127,14 @@ func (w *Writer) endSummary(emptyMessage string) error {
 		if w.summary.Namespace != "" {
 			emptyMessage = "no connection from or to namespace " + w.summary.Namespace + " is open or remembered"
 		}
-		_, err := fmt.Fprintln(w.w, layout.Wrap("", emptyMessage, w.width))
+		_, err := fmt.Fprintln(w.w, layout.Wrap("", emptyMessage, w.terminal.Width))
 		return err
 	}
 
-	if err := w.summary.Print(w.w, w.width); err != nil {
+	if err := w.summary.Print(w.w, w.terminal.Width); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintln(w.w, "\n"+layout.Wrap("", summaryFooter, w.width))
+	_, err := fmt.Fprintln(w.w, "\n"+layout.Wrap("", summaryFooter, w.terminal.Width))
 	return err
 }
 
