@@ -30,7 +30,7 @@ func TestFlowsShowsFailedRequestsAndNames(t *testing.T) {
 		t.Helper()
 		world.Eventually(t, podTime, func() error {
 			got := w.Kubectl(t, "-n", "shop", "exec", "deploy/storefront", "--", "sh", "-c",
-				fmt.Sprintf("wget -O- -T 10 --header 'Host: %s' %s 2>&1 || true", host, url))
+				fmt.Sprintf("timeout 20 wget -O- --header 'Host: %s' %s 2>&1 || true", host, url))
 			if !strings.Contains(got, want) {
 				return fmt.Errorf("%s: want %s:\n%s", url, want, got)
 			}

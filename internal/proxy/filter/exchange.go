@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/model/observed"
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/record"
 	"minato/internal/proxy/spool"
@@ -57,8 +58,7 @@ type exchange struct {
 
 	out             message.Request // the request to the backend
 	pool            *upstream.Pool
-	service         model.ServiceName // the Service that the outcome is counted for; see attributeTo
-	servicePort     uint16
+	backendID       observed.BackendID // the backend that the outcome is counted for; an error page changes only pool
 	call            upstream.Call
 	smallBody       *[maxSmallBodySize + 1]byte // set if the request body was read into memory
 	spooledBody     *spool.Body                 // set if the request body was buffered
@@ -113,12 +113,11 @@ func (c *Chain) beginExchange(ctx context.Context, in *message.Request, responde
 func (x *exchange) finish() {
 	c := x.chain
 	outcome := record.Request{
-		StartTime:   x.startTime,
-		Status:      cmp.Or(x.loggedStatus, x.response.Status),
-		BytesSent:   x.bytesSent,
-		Retries:     x.call.Retries,
-		Service:     x.service,
-		ServicePort: x.servicePort,
+		StartTime: x.startTime,
+		Status:    cmp.Or(x.loggedStatus, x.response.Status),
+		BytesSent: x.bytesSent,
+		Retries:   x.call.Retries,
+		BackendID: x.backendID,
 	}
 	if x.responseSource == fromPolicy {
 		x.recordCause(model.CauseConfigured)
@@ -168,13 +167,6 @@ func (x *exchange) finish() {
 // recordCause notes why the request gets no ordinary response from its backend. The first cause counts, so that an
 // error page does not hide the failure that led to it.
 func (x *exchange) recordCause(cause model.ResponseCause) { x.cause = cmp.Or(x.cause, cause) }
-
-// attributeTo notes the backend that is responsible for the request's outcome. This is not always x.pool, which changes
-// for an error page. pool may be nil.
-func (x *exchange) attributeTo(name *table.PoolName, pool *upstream.Pool) {
-	x.service = name.Service
-	x.servicePort = cmp.Or(pool.ServicePort(), name.Port)
-}
 
 // respondWith replaces the response with an empty one that has the given status. Like redirect, reject and
 // dropConnection, it always returns true, so that a filter can return its result.

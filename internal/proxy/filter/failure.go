@@ -103,7 +103,7 @@ func serveErrorPage(x *exchange) {
 	x.prepareErrorPageRequest()
 	forwardToBackend(x)
 	if x.cause != originalCause { // the original response was an ordinary one, and only the default backend has failed
-		x.attributeTo(x.rule.ErrorPool, pool)
+		x.backendID = pool.BackendID()
 	}
 
 	x.response.CloseConn = closeConn

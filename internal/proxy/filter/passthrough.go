@@ -57,7 +57,7 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.
 	}
 
 	pool := x.routes.Pools.Get(poolName)
-	x.attributeTo(&poolName, pool)
+	x.backendID = pool.BackendID()
 	backendConn, err := x.call.Connect(ctx, pool, opts)
 	if err != nil {
 		if errors.Is(err, upstream.ErrNoBackend) {

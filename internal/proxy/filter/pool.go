@@ -45,7 +45,7 @@ func choosePool(x *exchange) bool {
 	pools := x.routes.Pools
 	poolName := backend.ReadyPool(func(name table.PoolName) bool { return pools.Get(name).Ready() })
 	x.pool = pools.Get(poolName)
-	x.attributeTo(&poolName, x.pool)
+	x.backendID = x.pool.BackendID()
 	if !x.pool.Ready() {
 		return x.handleEmptyPool()
 	}

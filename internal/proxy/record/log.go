@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/model/observed"
 	"minato/internal/proxy/message"
 	"minato/internal/route"
 )
@@ -23,8 +24,7 @@ type Request struct {
 	Cause                    model.ResponseCause // empty for an ordinary response of a backend
 	BytesReceived, BytesSent int64               // body bytes only
 	Backend                  netip.AddrPort      // the last backend tried; zero if there was none
-	Service                  model.ServiceName   // the backend's Service; zero if no backend was chosen
-	ServicePort              uint16              // 0 if it is unknown
+	BackendID                observed.BackendID  // the port of a Service; zero if no backend was chosen
 	Retries                  int                 // attempts after the first
 }
 

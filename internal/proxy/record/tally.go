@@ -2,7 +2,6 @@ package record
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,9 +12,9 @@ import (
 )
 
 const (
-	// maxTalliesPerRoute limits the combinations of backend and cause for one Ingress or route. Only failures may use the
-	// second half, so that successful requests never hide one.
-	maxTalliesPerRoute = 4096
+	// maxBackendsPerRoute limits the backends that are counted for one Ingress or route. Only failures may use the second
+	// half, so that successful requests never hide one.
+	maxBackendsPerRoute = 4096
 	// maxReportedTallies limits the size of a report, which the dashboard fetches every few seconds.
 	maxReportedTallies = 10_000
 	// sweepInterval is how often new entries may trigger a search for expired ones.
@@ -25,19 +24,14 @@ const (
 // tallies counts the recent requests of one Ingress or route, by backend and cause. Its times are relative to
 // Metrics.epoch, so that they fit into an atomic integer. The zero value is empty.
 type tallies struct {
-	mu              sync.RWMutex // counting in a live entry needs only the read lock
-	byKey           map[tallyKey]*tally
+	mu              sync.RWMutex                    // counting in a live entry needs only the read lock
+	byBackend       map[observed.BackendID][]*tally // at most one entry for each cause
 	nextSweep       time.Duration
 	incompleteUntil time.Duration // one Retention after the last request that did not fit
 }
 
-type tallyKey struct {
-	service model.ServiceName
-	cause   model.ResponseCause
-	port    uint16
-}
-
 type tally struct {
+	cause model.ResponseCause
 	first time.Duration
 	last  atomic.Int64
 	count atomic.Uint64
@@ -45,9 +39,7 @@ type tally struct {
 
 func (t *tally) idleTime(now time.Duration) time.Duration { return now - time.Duration(t.last.Load()) }
 
-func (t *tally) isLive(now time.Duration) bool {
-	return t != nil && t.idleTime(now) < observed.Retention
-}
+func (t *tally) isLive(now time.Duration) bool { return t.idleTime(now) < observed.Retention }
 
 func (t *tally) inc(now time.Duration) {
 	t.count.Add(1)
@@ -56,50 +48,68 @@ func (t *tally) inc(now time.Duration) {
 
 // add counts a request that has ended at the time now.
 func (t *tallies) add(r *Request, now time.Duration) {
-	key := tallyKey{service: r.Service, cause: r.Cause, port: r.ServicePort}
-
 	t.mu.RLock()
-	if entry := t.byKey[key]; entry.isLive(now) {
-		entry.inc(now)
-		t.mu.RUnlock()
-		return
-	}
+	isCounted := t.incLive(r, now)
 	t.mu.RUnlock()
 
-	t.addFirst(key, now)
+	if !isCounted {
+		t.addFirst(r, now)
+	}
+}
+
+// incLive counts a request if it has a live entry. The caller holds t.mu.
+func (t *tallies) incLive(r *Request, now time.Duration) bool {
+	for _, entry := range t.byBackend[r.BackendID] {
+		if entry.cause == r.Cause && entry.isLive(now) {
+			entry.inc(now)
+			return true
+		}
+	}
+	return false
 }
 
 // addFirst starts an entry with one request, if there is room for it.
-func (t *tallies) addFirst(key tallyKey, now time.Duration) {
+func (t *tallies) addFirst(r *Request, now time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	if entry := t.byKey[key]; entry.isLive(now) { // another request was faster
-		entry.inc(now)
+	if t.incLive(r, now) { // another request was faster
 		return
 	}
 
-	delete(t.byKey, key)
+	t.deleteExpired(r.BackendID, now)
 	if now >= t.nextSweep {
-		maps.DeleteFunc(t.byKey, func(_ tallyKey, entry *tally) bool { return !entry.isLive(now) })
+		for backend := range t.byBackend {
+			t.deleteExpired(backend, now)
+		}
 		t.nextSweep = now + sweepInterval
 	}
 
-	limit := maxTalliesPerRoute
-	if !key.cause.IsFailure() {
+	limit := maxBackendsPerRoute
+	if !r.Cause.IsFailure() {
 		limit /= 2
 	}
-	if len(t.byKey) >= limit {
+	if t.byBackend[r.BackendID] == nil && len(t.byBackend) >= limit {
 		t.incompleteUntil = now + observed.Retention
 		return
 	}
 
-	if t.byKey == nil {
-		t.byKey = map[tallyKey]*tally{}
+	if t.byBackend == nil {
+		t.byBackend = map[observed.BackendID][]*tally{}
 	}
-	entry := &tally{first: now}
+	entry := &tally{cause: r.Cause, first: now}
 	entry.inc(now)
-	t.byKey[key] = entry
+	t.byBackend[r.BackendID] = append(t.byBackend[r.BackendID], entry)
+}
+
+// deleteExpired frees the expired entries of a backend. The caller holds t.mu for writing.
+func (t *tallies) deleteExpired(backend observed.BackendID, now time.Duration) {
+	live := slices.DeleteFunc(t.byBackend[backend], func(entry *tally) bool { return !entry.isLive(now) })
+	if len(live) == 0 {
+		delete(t.byBackend, backend)
+	} else {
+		t.byBackend[backend] = live
+	}
 }
 
 // list returns the live entries, and whether requests were left out.
@@ -107,22 +117,22 @@ func (t *tallies) list(route model.ObjectRef, now time.Duration) (requests []obs
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 
-	for key, entry := range t.byKey {
-		if !entry.isLive(now) {
-			continue
-		}
-		requests = append(requests, observed.Requests{
-			Route:   route,
-			Service: key.service,
-			Port:    key.port,
-			Cause:   key.cause,
+	for backend, entries := range t.byBackend {
+		service, port := backend.ServicePort()
+		for _, entry := range entries {
+			if !entry.isLive(now) {
+				continue
+			}
+
 			// An age is negative if a request has ended since the caller read the clock.
-			Tally: observed.Tally{
+			counted := observed.Tally{
 				Count:    entry.count.Load(),
 				FirstAge: max(0, now-entry.first),
 				LastAge:  max(0, entry.idleTime(now)),
-			},
-		})
+			}
+			requests = append(requests,
+				observed.Requests{Route: route, Service: service, Port: port, Cause: entry.cause, Tally: counted})
+		}
 	}
 	return requests, now < t.incompleteUntil
 }

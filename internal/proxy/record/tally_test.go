@@ -19,7 +19,7 @@ func (m *Metrics) end(at time.Duration, ingress, service string, cause model.Res
 		StartTime: m.epoch,
 		Duration:  at,
 		Source:    model.ObjectRef{Kind: KindIngress, ObjectName: model.ObjectName{Name: ingress}},
-		Service:   model.ServiceName{Name: service},
+		BackendID: observed.NewBackendID(model.ServiceName{Name: service}, 80),
 		Cause:     cause,
 	})
 }
@@ -86,13 +86,13 @@ func TestUnroutedRequestsOfIngressesAndGatewaysShareATally(t *testing.T) {
 
 func TestAFullRouteKeepsRoomForFailuresAndRecovers(t *testing.T) {
 	m := newTestMetrics()
-	for i := range maxTalliesPerRoute {
+	for i := range maxBackendsPerRoute {
 		m.end(0, "big", fmt.Sprint(i), "")
 	}
 	m.end(0, "big", "a", model.CauseRefused)
 	m.end(0, "small", "a", "")
 	requests, incomplete := m.recentAt(0)
-	if len(requests) != maxTalliesPerRoute/2+2 || !hasFailure(requests) || !incomplete {
+	if len(requests) != maxBackendsPerRoute/2+2 || !hasFailure(requests) || !incomplete {
 		t.Errorf("got %d tallies; incomplete: %t", len(requests), incomplete)
 	}
 

@@ -6,10 +6,12 @@
 package upstream
 
 import (
+	"cmp"
 	"sync"
 	"sync/atomic"
 
 	"minato/internal/model"
+	"minato/internal/model/observed"
 	"minato/internal/route"
 	"minato/internal/route/table"
 )
@@ -64,11 +66,11 @@ func (ps Pools) Close() {
 }
 
 // Pool holds the live endpoints of one route.Pool, and persists across plan updates. Ready, HasEndpoint and
-// ServicePort may be called on a nil Pool.
+// BackendID may be called on a nil Pool.
 type Pool struct {
 	Upstream        model.Upstream
 	service         model.ServiceName // zero if the backends do not belong to a Service
-	servicePort     atomic.Uint32
+	backendID       atomic.Pointer[observed.BackendID]
 	dialer          *Dialer
 	server          Server // set only for pools from Resolver.ServerPool
 	endpoints       atomic.Pointer[[]*Endpoint]
@@ -82,6 +84,7 @@ type Pool struct {
 func newPool(d *Dialer, u model.Upstream) *Pool {
 	p := &Pool{dialer: d, Upstream: u}
 	p.endpoints.Store(new([]*Endpoint))
+	p.backendID.Store(new(observed.BackendID))
 	return p
 }
 
@@ -103,12 +106,12 @@ func (p *Pool) DisplayName() string {
 	return "Service " + p.service.String()
 }
 
-// ServicePort returns the number of the Service's port, or 0 if there is no such Service or port.
-func (p *Pool) ServicePort() uint16 {
+// BackendID identifies the pool's Service and port, even if they do not exist.
+func (p *Pool) BackendID() observed.BackendID {
 	if p == nil {
-		return 0
+		return observed.BackendID{}
 	}
-	return uint16(p.servicePort.Load())
+	return *p.backendID.Load()
 }
 
 // Ready reports whether the pool has a backend, or a DNS name that may resolve to one.
@@ -143,7 +146,8 @@ func (p *Pool) applyPlan(planned *route.Pool) {
 	if planned == nil {
 		p.planBeforeClose.Store(p.planned)
 	} else {
-		p.servicePort.Store(uint32(planned.ServicePort))
+		id := observed.NewBackendID(p.service, cmp.Or(planned.ServicePort, planned.Name.Port))
+		p.backendID.Store(&id)
 	}
 	p.planned = planned
 
