@@ -246,7 +246,7 @@ func TestCommandsAskThePodsOfACluster(t *testing.T) {
 	c.expect("status", 0, `^node1 agent-1 \(image v1\) .* Ready, but not asked`, " dns yes 2 ok$",
 		"^not checked: .*"+right)
 	c.expect("diff", 1, "^minato: not checked: node1, node2: "+right)
-	c.expect("flows --l7", 1, "^not watched: .*ingress-1: "+right, "!no route")
+	c.expect("flows --l7", 1, "^not watched: .*ingress-1.*: "+right, "!no route")
 	c.expect("explain 10.96.0.1:80", 0, "^verdict delivered", right, "!^counted")
 }
 

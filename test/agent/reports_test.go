@@ -37,13 +37,15 @@ func (c *installation) expectReports(lan netns.NS) {
 	}
 	get(ingressPod, 10080, "/")
 
-	// Search like the resolver of a pod.
+	// A name with a final dot is reported after three lookups.
 	resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return c.nodes[1].node.DialContext(ctx, network, lanAddr(dnsPod)+":53")
 	}}
-	_, err := resolver.LookupIP(t.Context(), "ip4", "wbe.default.svc.cluster.local.")
-	if dnsErr, ok := errors.AsType[*net.DNSError](err); !ok || !dnsErr.IsNotFound {
-		t.Fatalf("look up a missing Service: %v", err)
+	for range 3 {
+		_, err := resolver.LookupIP(t.Context(), "ip4", "wbe.default.svc.cluster.local.")
+		if dnsErr, ok := errors.AsType[*net.DNSError](err); !ok || !dnsErr.IsNotFound {
+			t.Fatalf("look up a missing Service: %v", err)
+		}
 	}
 
 	c.expect("flows --l7", 0, "^- - no route 1 request ", "!not watched",

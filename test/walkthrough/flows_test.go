@@ -61,7 +61,7 @@ func TestFlowsShowsFailedRequestsAndNames(t *testing.T) {
 		refused = `^shop/site \(Ingress\) shop/cart:80 refused \d+ requests? .*the backend refuses connections`
 		ok      = `^shop/site \(Ingress\) shop/catalogservice:80 ok \d+ requests?$`
 		empty   = `^blog/posts \(HTTPRoute\) blog/posts:80 no endpoint \d+ request`
-		typo    = `^shop/storefront shop/catalog unknown name \d+ quer\w+ .*did you mean shop/catalogservice\?`
+		typo    = `^shop/storefront shop/catalog unknown name \d+ lookups? .*did you mean shop/catalogservice\?`
 		scanner = `^- - no route \d+ request`
 	)
 	screen := expect("", `\ACLIENT .*\n`+empty, refused, ok, typo, scanner, "!not watched", "!secret")

@@ -24,7 +24,7 @@ func flowsCommand(o *Options) *cobra.Command {
 		Short: "Show live connections to Services, and why they go to their backends",
 		Long: "Reads the connection tracking table of every node. On a terminal, it prints one row for each client\n" +
 			"workload, Service and outcome, failures first. This summary also counts the recent HTTP requests of Ingresses\n" +
-			"and routes, and the DNS queries for Services that do not exist.\n\n" +
+			"and routes, and the DNS lookups of Services that do not exist.\n\n" +
 			"With -v or --watch, and in a pipe, it lists single connections: LEFT is how long the kernel remembers the\n" +
 			"connection without another packet, and REASON says why it goes to its backend. With -o json, each line is one\n" +
 			"JSON object.",

@@ -18,7 +18,7 @@ const (
 	EventFailedName = "failedName"
 )
 
-// L7Count counts the HTTP requests, or the DNS queries for a missing Service, that one proxy or DNS server has seen.
+// L7Count counts the HTTP requests, or the DNS lookups of a missing Service, that one proxy or DNS server has seen.
 // Its JSON is the output that `minato flows --l7 -o json` adds.
 type L7Count struct {
 	Event    string `json:"event"`
@@ -140,7 +140,7 @@ func (c L7Count) Observation() Observation {
 
 	if c.Event == EventFailedName {
 		o.Client, o.ClientAddr = c.ClientWorkload, c.ClientIP
-		o.Outcome = Outcome{Name: "unknown name", Severity: Failure, Unit: "query"}
+		o.Outcome = Outcome{Name: "unknown name", Severity: Failure, Unit: "lookup"}
 		return o
 	}
 

@@ -8,13 +8,9 @@ import (
 
 // Count returns a number with its noun, such as "1 node" or "2 nodes".
 func Count(n int, noun string) string {
-	switch {
-	case n == 1:
-	case strings.HasSuffix(noun, "ss"):
+	if n != 1 && strings.HasSuffix(noun, "ss") {
 		noun += "es"
-	case strings.HasSuffix(noun, "ry"):
-		noun = strings.TrimSuffix(noun, "y") + "ies"
-	default:
+	} else if n != 1 {
 		noun += "s"
 	}
 	return strconv.Itoa(n) + " " + noun

@@ -84,7 +84,7 @@ CLIENT                   SERVICE           OUTCOME        COUNT
 blog/posts (HTTPRoute)   blog/api:80       no endpoint    4 requests
   last seen 1m30s ago; the Service has no ready endpoint; check the Service's
   selector and the readiness of its pods
-shop/cart                shop/wbe          unknown name   6 queries
+shop/cart                shop/wbe          unknown name   6 lookups
   there is no such Service; did you mean shop/web?
 shop/site (Ingress)      shop/web:80       refused        3 requests
   the backend refuses connections; check that the pods listen at the Service's
@@ -139,7 +139,7 @@ func TestListsOfConnectionsGetRequestsAndNamesOnlyWithTheFlag(t *testing.T) {
 		want  []string
 	}{
 		{terminal(0), []string{"\nCLIENT ", "3 requests", "\nnot watched: pod minato/dns-2"}},
-		{verbose, []string{"\nCLIENT ", "6 queries"}},
+		{verbose, []string{"\nCLIENT ", "6 lookups"}},
 		{controlsocket.Query{Output: controlsocket.OutputYAML}, []string{`- {"event":"requests"`}},
 		{controlsocket.Query{Output: controlsocket.OutputJSON}, []string{
 			`{"event":"requests","node":"node1","reporter":"minato/ingress-1","routeKind":"Ingress","route":"shop/site",` +
