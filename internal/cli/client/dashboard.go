@@ -116,6 +116,8 @@ func newDashboardHandler(ctx context.Context, target *Target, namespace string) 
 		return nil, err
 	}
 
+	installation.Timeout = 5 * time.Second // the page must notice a dead node soon, and asks again anyway
+
 	config, err := dashboard.NewClusterConfig(ctx, dashboard.Cluster{
 		Name:              kube.ContextName(target.Kubeconfig, target.Context),
 		Mirror:            clusterMirror,

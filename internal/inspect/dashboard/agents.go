@@ -52,7 +52,18 @@ func (c *cluster) readAgentStatus(ctx context.Context) (AgentStatus, error) {
 		}
 	}
 
-	return AgentStatus{Components: byNode, SilentNodes: silentNodes(status), NotChecked: status.NotChecked}, err
+	silent := silentNodes(status)
+	c.silentNodes.Store(&silent)
+	return AgentStatus{Components: byNode, SilentNodes: silent, NotChecked: status.NotChecked}, err
+}
+
+// isNodeDown reports whether a node has stopped sending heartbeats to the other agents, or its status to the API.
+func (c *cluster) isNodeDown(name string) bool {
+	if silent := c.silentNodes.Load(); silent != nil && slices.Contains(*silent, name) {
+		return true
+	}
+	n := c.Current().NodeByName(name)
+	return n != nil && n.ReadyUnknown
 }
 
 // silentNodes returns the dead nodes, as seen by the first agent that exchanges heartbeats.

@@ -38,6 +38,10 @@ func NewClusterConfig(ctx context.Context, target Cluster) (Config, error) {
 	c.pinger.read = func(ctx context.Context) (struct{}, error) { return struct{}{}, m.Ping(ctx) }
 	c.pinger.maxAge = pingInterval
 
+	if c.Installed != nil {
+		c.Installed.IsNodeDown = c.isNodeDown
+	}
+
 	c.viewReader.refresh(context.WithoutCancel(ctx), m.Generation())
 	if err := c.outageError(); err != nil {
 		return Config{}, err
@@ -66,6 +70,7 @@ type cluster struct {
 	viewReader, pinger throttledReader[struct{}]
 	revision           uint64
 	current            atomic.Pointer[clusterView] // from the last successful read
+	silentNodes        atomic.Pointer[[]string]    // from the last status of the agents
 }
 
 type clusterView struct {

@@ -26,8 +26,9 @@ import (
 )
 
 // agent is an imitated agent whose nftables have this error. It tracks one connection.
-func agent(failure string) podapi.Process {
+func agent(failure string, heartbeats ...report.Heartbeat) podapi.Process {
 	body, _ := json.Marshal(report.Pod{EnabledComponents: []string{report.ComponentProxy}, Serving: true,
+		SendsHeartbeats: len(heartbeats) > 0, Heartbeats: heartbeats,
 		Components: []report.ComponentStatus{{Entry: status.Entry{Component: "nftables",
 			AppliedRevision: 40, Error: failure}}}})
 	return func(_ []string, in io.Reader, out, _ io.Writer) int {
@@ -44,6 +45,41 @@ func agent(failure string) podapi.Process {
 			}
 			fmt.Fprintf(out, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
 		}
+	}
+}
+
+func TestANodeWithoutHeartbeatsIsAProblemAndIsNotAskedAgain(t *testing.T) {
+	pods := podapi.New(t, http.NotFoundHandler())
+	objects := []runtime.Object{&corev1.Service{Spec: corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone},
+		ObjectMeta: metav1.ObjectMeta{Namespace: "minato-system", Name: "minato-agent"}}}
+	ready := corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}}
+	for _, node := range []string{"node1", "node2"} {
+		pods.Add(podapi.Pod(installed.WorkloadAgent, "minato-system", "agent-"+node, node),
+			agent("", report.Heartbeat{Node: "node2", State: report.HeartbeatDead}))
+		objects = append(objects, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}, Status: ready})
+	}
+
+	minato, err := installed.Open(pods.Kubeconfig, "", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer minato.Close()
+	minato.Timeout *= 20
+
+	api := fake.NewSimpleClientset(objects...)
+	config, err := dashboard.NewClusterConfig(t.Context(),
+		dashboard.Cluster{Mirror: mirror.NewFromClients(t.Context(), api, api), Installed: minato})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	// The status is read before the flows.
+	state := ask[dashboard.State](t, dashboard.Handler(config), "/state")
+	if len(state.Problems) == 0 || state.Problems[0].Subject != "Node node2" {
+		t.Errorf("problems: %+v", state.Problems)
+	}
+	if reason := state.Map.IncompleteReason; !strings.Contains(reason, "node2: its node is down") {
+		t.Errorf("flows: %q", reason)
 	}
 }
 

@@ -8,7 +8,8 @@ import (
 )
 
 // After each read, a throttledReader waits cooldownFactor times as long as the read took, and at least minCooldown. So
-// a cluster that changes constantly costs at most a fifth of one CPU.
+// a cluster that changes constantly costs at most a fifth of one CPU. It goes by the shorter of the last two reads,
+// because a single slow one has usually waited for a node that has just failed.
 const (
 	cooldownFactor = 4
 	minCooldown    = time.Second
@@ -30,6 +31,7 @@ type readResult[T any] struct {
 	err        error
 	revision   uint64
 	finishedAt time.Time
+	duration   time.Duration
 	cooldown   time.Duration
 }
 
@@ -61,12 +63,19 @@ func (r *throttledReader[T]) refresh(ctx context.Context, revision uint64) {
 		return
 	}
 
+	duration := time.Since(start)
+	typical := duration
+	if last := r.last.Load(); last != nil {
+		typical = min(duration, last.duration)
+	}
+
 	r.last.Store(&readResult[T]{
 		value:      value,
 		err:        err,
 		revision:   revision,
 		finishedAt: time.Now(),
-		cooldown:   max(minCooldown, cooldownFactor*time.Since(start)),
+		duration:   duration,
+		cooldown:   max(minCooldown, cooldownFactor*typical),
 	})
 }
 

@@ -40,6 +40,8 @@ type Cluster struct {
 	Timeout time.Duration
 	// ObserveTimeout replaces Timeout in Observe, which is called every few seconds.
 	ObserveTimeout time.Duration
+	// IsNodeDown, if set, names the nodes whose pods are not asked, because each request would only time out.
+	IsNodeDown func(node string) bool
 	// ReadOverview reports which workloads serve each component, including third-party ones. If it is nil, only minato's
 	// pods are checked.
 	ReadOverview func(context.Context, kubernetes.Interface) (report.Overview, error)

@@ -44,6 +44,9 @@ func (c *Cluster) sendRequest(
 	if p.NotRunningReason != "" {
 		return nil, errors.New("its container is not running: " + p.NotRunningReason)
 	}
+	if c.IsNodeDown != nil && c.IsNodeDown(p.Node) {
+		return nil, errors.New("its node is down")
+	}
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	body := &responseBody{
