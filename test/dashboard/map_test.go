@@ -236,6 +236,21 @@ func TestAMapOf200ServicesWithLongNames(t *testing.T) {
 	p.Until(t, zoom+" > 0.69")
 }
 
+func TestAMapOfOneDatabaseWith150Clients(t *testing.T) {
+	c := newCluster(3)
+	c.service("shop", "db", 1)
+	for i := range 150 {
+		c.service("shop", fmt.Sprint("client-", i), 1)
+		c.connect(fmt.Sprint("client-", i), "shop/db")
+	}
+
+	p := c.openMap(t)
+	p.tidy()
+	p.Eval(t, `document.getElementById("fit").click()`)
+	p.Until(t, visibleBoxes+`.length === 152 && new DOMMatrix(canvas.style.transform).a > 0.3`)
+	p.Screenshot(t, "star")
+}
+
 func (p page) choose(namespace string) {
 	p.t.Helper()
 	p.Eval(p.t, fmt.Sprintf(`namespace.value = %q; namespace.dispatchEvent(new Event("change"))`, namespace))

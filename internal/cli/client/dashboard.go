@@ -26,9 +26,9 @@ func dashboardCommand(o *Options) *cobra.Command {
 	var urlOnly bool
 	c := &cobra.Command{
 		Use:   "dashboard",
-		Short: "Show Services, Ingresses, Gateways and nodes live in the browser",
+		Short: "Show what is failing now, and a live map, in the browser",
 		Long: "Serves a page on a local port until you press Ctrl-C, and opens it in a browser if there is one. The\n" +
-			"page opens with a map of the connections, with failures in red. Click a connection to see its path.\n" +
+			"page lists failures with their causes, beside a map of the connections. Click one to see its path.\n" +
 			"With --kubeconfig or --context, it shows any other cluster. minato does not have to be installed.\n" +
 			"The page is read-only. Its URL contains a secret; share it only with people who may see the cluster.",
 		Example: "  minato dashboard\n  minato dashboard --url --listen 127.0.0.1:8080\n" +

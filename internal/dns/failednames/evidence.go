@@ -48,11 +48,15 @@ func (e *entry) countQuery(qtype uint16, now time.Time) {
 	}
 
 	e.lastAt = now
-	if qtype == dns.TypeA {
-		e.aQueries++
-	} else {
+	if qtype != dns.TypeA {
 		e.aaaaQueries++
+		return
 	}
+
+	if e.aQueries == 0 { // an earlier search was for AAAA, and proves nothing about this one
+		e.searchFailedAt = time.Time{}
+	}
+	e.aQueries++
 }
 
 // lookups estimates the number of lookups. Each one sends an A query, an AAAA query, or both.

@@ -22,6 +22,7 @@ package failednames
 import (
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -116,12 +117,18 @@ func (t *Table) addEntry(q *directive.Query, isEndpoint bool, now time.Time) {
 			return
 		}
 	}
+
+	// A query may contain any bytes, and the views must not show a client's text as if it were theirs.
+	service := q.Name.ServiceName()
+	if strings.Trim(service.Name, hostnameCharacters) != "" {
+		return
+	}
 	if !t.makeRoom(q.Client, isEndpoint, now) {
 		t.rejectedAt = now
 		return
 	}
 
-	e := &entry{client: q.Client, service: q.Name.ServiceName()}
+	e := &entry{client: q.Client, service: service}
 	e.countQuery(q.Type, now)
 
 	if t.entriesByClient == nil {
@@ -130,6 +137,9 @@ func (t *Table) addEntry(q *directive.Query, isEndpoint bool, now time.Time) {
 	t.entriesByClient[q.Client] = append(t.entriesByClient[q.Client], e)
 	t.countEntry(e, 1)
 }
+
+// hostnameCharacters includes the underscore, which is a common mistake in the name of a Service.
+const hostnameCharacters = "abcdefghijklmnopqrstuvwxyz0123456789-_"
 
 // makeRoom removes entries that are no longer needed, and reports whether the client may add one.
 func (t *Table) makeRoom(client netip.Addr, isEndpoint bool, now time.Time) bool {

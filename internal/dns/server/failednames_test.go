@@ -217,6 +217,24 @@ func TestASeparateSearchForIPv6ProvesNothing(t *testing.T) {
 	})
 }
 
+func TestASearchForIPv6BeforeOneForIPv4ProvesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPod(t, "default", "")
+		p.query("nas.default.svc.cluster.local.", mdns.TypeAAAA)
+		p.query("nas.", mdns.TypeAAAA)
+		p.lookUp("nas")
+		p.wantFailures()
+	})
+}
+
+func TestOnlyHostnamesAreRecorded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPod(t, "default", "")
+		p.keepLookingUp("run`this`", "my_db")
+		p.wantFailures("default/my_db x5")
+	})
+}
+
 func TestAnUnrelatedSuccessDoesNotHideAFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPod(t, "default", "")

@@ -73,7 +73,13 @@ type activityRecorder struct {
 	clock           readingClock
 	counts          map[counterKey]uint64
 	previousClients map[netip.Addr]client
+	lastReports     map[string]datedReport // by Reporter
 	previous        activity
+}
+
+type datedReport struct {
+	observed.Report
+	at time.Time
 }
 
 // activityReading holds the changes that one call of readActivity finds.
@@ -88,8 +94,8 @@ type activityReading struct {
 type change struct {
 	attempts int
 	failures map[model.ResponseCause]int
-	// A link may have failed before the dashboard knew it. These span such failures.
-	firstFailure, lastFailure time.Time
+	// earlierFailureAge is how long the link had been failing before the dashboard knew it.
+	earlierFailureAge time.Duration
 }
 
 // readActivity fetches the reports. Like readTraffic, it returns no error, which would be retried every second.
@@ -97,6 +103,9 @@ func (r *activityRecorder) readActivity(ctx context.Context) (activity, error) {
 	reports, err := r.Observe(ctx)
 	if errors.Is(err, errNoAgents) {
 		return activity{}, nil
+	}
+	if ctx.Err() != nil { // throttledReader drops the result, so it must not count as a reading
+		return activity{}, ctx.Err()
 	}
 
 	result := activity{unwatched: reports.Unwatched}
@@ -112,17 +121,34 @@ func (r *activityRecorder) readActivity(ctx context.Context) (activity, error) {
 	}
 
 	now := time.Now()
-	reading := &activityReading{now: now, span: r.clock.tick(now), previousCounts: r.counts, counts: map[counterKey]uint64{}}
-	if reading.span == 0 {
-		reading.previousCounts = nil
+	span := r.clock.tick(now)
+	if span == 0 {
+		r.counts = nil
+		r.lastReports = map[string]datedReport{}
 		r.previous = activity{}
 	}
 
-	r.recordRequests(&result, reading, reports.Reports)
-	r.recordNames(ctx, &result, reading, reports.Reports)
+	reading := &activityReading{now: now, span: span, previousCounts: r.counts, counts: map[counterKey]uint64{}}
+	current := r.completeReports(reports.Reports, now)
+	r.recordRequests(&result, reading, current)
+	r.recordNames(ctx, &result, reading, current)
 	r.counts = reading.counts
 	r.previous = result
 	return result, nil
+}
+
+// completeReports adds the last report of each process that has recently stopped answering. An overloaded proxy may
+// miss a reading, and its problems must not vanish because of that.
+func (r *activityRecorder) completeReports(reports []observed.Report, now time.Time) (all []observed.Report) {
+	for _, report := range reports {
+		r.lastReports[report.Reporter] = datedReport{report, now}
+	}
+	maps.DeleteFunc(r.lastReports, func(_ string, last datedReport) bool { return now.Sub(last.at) > rateWindow })
+
+	for _, reporter := range slices.Sorted(maps.Keys(r.lastReports)) {
+		all = append(all, r.lastReports[reporter].Report)
+	}
+	return all
 }
 
 // increase returns how much a Tally has grown since the previous reading. That is unknown for an older Tally that the
@@ -140,11 +166,16 @@ func (r *activityReading) increase(key counterKey, t observed.Tally) (n int, kno
 }
 
 // addFailures adds the increase of a Tally of failures to c. If the increase is unknown, only the last failure counts.
-func (r *activityReading) addFailures(c *change, cause model.ResponseCause, t observed.Tally, n int, known bool) {
+func (c *change) addFailures(cause model.ResponseCause, t observed.Tally, n int, known bool) {
 	if !known && t.LastAge < clearAfter {
 		n = 1
-		c.firstFailure = r.now.Add(-t.FirstAge)
-		c.lastFailure = r.now.Add(-t.LastAge)
+
+		// Frequent failures have probably gone on for long enough. Rare ones may be minutes apart.
+		age := t.LastAge
+		if t.FirstAge/time.Duration(max(t.Count, 1)) < minFailureSpan {
+			age = min(t.FirstAge, age+minFailureSpan)
+		}
+		c.earlierFailureAge = max(c.earlierFailureAge, age)
 	}
 
 	if c.failures == nil {
@@ -160,8 +191,8 @@ func (r *activityReading) extend(h history, c change) history {
 		s.failures += n
 	}
 
-	if !c.firstFailure.IsZero() {
-		h.noteFailures(c.firstFailure, c.lastFailure)
+	if c.earlierFailureAge > 0 && h.firstFailure.IsZero() {
+		h.firstFailure = r.now.Add(-c.earlierFailureAge)
 	}
 	h.record(s)
 	return h
@@ -179,7 +210,7 @@ func (r *activityRecorder) recordRequests(result *activity, reading *activityRea
 			c := changes[key]
 			c.attempts += n
 			if entry.Cause.IsFailure() {
-				reading.addFailures(&c, entry.Cause, entry.Tally, n, known)
+				c.addFailures(entry.Cause, entry.Tally, n, known)
 			} else if entry.Cause != "" {
 				refusal := refusalKey{entry.Route.Namespace, entry.Cause}
 				refusals[refusal] = change{attempts: refusals[refusal].attempts + n}
@@ -232,11 +263,12 @@ func (r *activityRecorder) recordNames(
 			key := nameKey{from.workload, entry.Service}
 			links[key] = nameLink{nameKey: key, similar: entry.Similar, sampleSource: index.sourceByWorkload[from.workload]}
 
-			counter := counterKey{reporter: report.Reporter, requestKey: requestKey{service: entry.Service}, client: entry.Client}
+			counter := counterKey{reporter: report.Reporter, client: entry.Client}
+			counter.service = entry.Service
 			n, known := reading.increase(counter, entry.Tally)
 			c := changes[key]
 			c.attempts += n
-			reading.addFailures(&c, "", entry.Tally, n, known)
+			c.addFailures("", entry.Tally, n, known)
 			changes[key] = c
 		}
 	}

@@ -50,7 +50,7 @@ func (g *graph) addCall(c *check.Call) {
 	label := c.To
 	to := g.boxRepresenting(serviceRef(name))
 	if s == nil {
-		to.Detail = "not found"
+		to.markMissing()
 	} else if i := slices.IndexFunc(s.Ports, func(p model.Port) bool { return p.Port == c.Port }); i >= 0 {
 		e = g.edgeToPort(s, i, viaClusterIP)
 		label = portText(s.Ports[i])
@@ -59,7 +59,7 @@ func (g *graph) addCall(c *check.Call) {
 	from := g.clientBox(c.Workload(), to, e.Outcome == Passes && !hasFinding)
 	seen := g.edges[[2]string{from.ID, to.ID}]
 	failureWasSeen := seen != nil && seen.Observed && seen.Outcome != Passes
-	if hasFinding && e.Outcome == Passes && !failureWasSeen {
+	if hasFinding && e.Outcome != Fails && !failureWasSeen {
 		p := g.reportFinding(to, finding)
 		p.From = from.ID
 		e.Verdict = p.verdict()

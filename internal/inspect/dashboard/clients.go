@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"net/netip"
 	"strings"
 
@@ -102,11 +103,19 @@ func (d *clientIndex) clientAt(a netip.Addr, pod string) client {
 	return client{model.ObjectRef{Kind: kindUnknown, ObjectName: model.ObjectName{Namespace: namespace}}, a.String()}
 }
 
+// runningPod returns c.explainFrom if that names a pod which still exists, and otherwise "".
+func (d *clientIndex) runningPod(c client) string {
+	if pod, ok := strings.CutPrefix(c.explainFrom, "pod/"); ok && d.workloads[pod] == c.workload {
+		return c.explainFrom
+	}
+	return ""
+}
+
 // runningSource returns c.explainFrom. If that names a deleted pod, it returns another pod of the same workload, or ""
 // if the workload has no pods left.
 func (d *clientIndex) runningSource(c client) string {
-	if pod, ok := strings.CutPrefix(c.explainFrom, "pod/"); ok && d.workloads[pod] != c.workload {
-		return d.sourceByWorkload[c.workload]
+	if strings.HasPrefix(c.explainFrom, "pod/") {
+		return cmp.Or(d.runningPod(c), d.sourceByWorkload[c.workload])
 	}
 	return c.explainFrom
 }

@@ -107,7 +107,8 @@ func TestTheAgentsAreAskedWhereMinatoIsInstalled(t *testing.T) {
 				objects = append(objects, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: p.Spec.NodeName}})
 			}
 			if c.installed {
-				objects = append(objects, &corev1.Service{Spec: corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone},
+				ports := []corev1.ServicePort{{Port: 80, Protocol: corev1.ProtocolTCP}}
+				objects = append(objects, &corev1.Service{Spec: corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Ports: ports},
 					ObjectMeta: metav1.ObjectMeta{Namespace: "minato-system", Name: "minato-agent"}})
 			}
 			if c.denied {

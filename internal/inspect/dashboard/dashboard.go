@@ -11,6 +11,7 @@
 //	traffic.go        records observed connections as links (link.go), with clients.go (maps addresses to workloads)
 //	activity.go       records observed requests and failed names
 //	history.go        computes rates, and decides when failures in the traffic are a problem
+//	attendance.go     knows since when a page has been open
 //	graph.go          builds the graph that Services, Ingresses and routes declare
 //	graph_traffic.go  adds the recorded traffic to the graph
 //	calls.go          adds the connections found in the configuration of workloads
@@ -137,6 +138,7 @@ type server struct {
 	traffic     throttledReader[traffic]
 	activity    throttledReader[activity]
 	recorder    recorder
+	attendance  attendance
 	onsets      onsets
 }
 
@@ -154,10 +156,11 @@ func Handler(c Config) http.Handler {
 	s.agentStatus.read = c.AgentStatus
 	s.agentStatus.maxAge = c.trafficPollInterval()
 	s.recorder.Config = c
+	s.recorder.clock.attendance = &s.attendance
 	s.recorder.onDenialResolved = func() { s.findings.isStale.Store(true) }
 	s.traffic.read = s.recorder.readTraffic
 	s.traffic.maxAge = c.trafficPollInterval()
-	s.activity.read = (&activityRecorder{Config: c}).readActivity
+	s.activity.read = (&activityRecorder{Config: c, clock: readingClock{attendance: &s.attendance}}).readActivity
 	s.activity.maxAge = c.trafficPollInterval()
 
 	mux := http.NewServeMux()
@@ -233,6 +236,7 @@ func (f filter) includesNamespace(namespace string) bool {
 }
 
 func (s *server) serveState(w http.ResponseWriter, r *http.Request) {
+	s.attendance.markPresent()
 	for _, refresh := range s.refreshers() {
 		refresh(r.Context())
 	}
@@ -247,6 +251,7 @@ func writeJSON[T any](w http.ResponseWriter, value T) {
 // serveEvents streams every change of the state as a server-sent event (HTML, section 9.2) until the client
 // disconnects. The slow reads run in their own goroutines, so they do not delay updates.
 func (s *server) serveEvents(w http.ResponseWriter, r *http.Request) {
+	s.attendance.markPresent()
 	changed, unsubscribe := s.Source.Subscribe()
 	defer unsubscribe()
 
@@ -278,6 +283,7 @@ func (s *server) serveEvents(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	var lastSent []byte
 	for {
+		s.attendance.markPresent()
 		stateJSON, err := json.Marshal(s.buildState(parseFilter(r)))
 		if err != nil {
 			panic(err) // cannot happen: a State holds only strings, numbers and addresses

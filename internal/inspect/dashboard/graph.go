@@ -61,14 +61,6 @@ func newGraph(s *model.Snapshot, in inputs, f filter) *graph {
 	for _, c := range in.findings.calls {
 		g.addCall(c)
 	}
-
-	// A problem gains clients, and may get worse, after it has marked the first ones.
-	for _, e := range g.edges {
-		e.Outcome = g.problems[e.ProblemID].verdict().Outcome
-	}
-	for _, b := range g.boxes {
-		b.Outcome = g.problems[b.ProblemID].verdict().Outcome
-	}
 	return g
 }
 
@@ -111,6 +103,7 @@ func (g *graph) ensureBox(ref model.ObjectRef, h Health) *Box {
 	}
 
 	b := &Box{ID: id, Kind: ref.Kind, Namespace: ref.Namespace, Name: cmp.Or(ref.Name, ref.Kind), rank: h.Rank}
+	b.Role = roleOf(ref.Kind)
 	b.Verdict = g.reportFindings(b, h)
 	b.passesFilter = ref.Name != "" && (ref.Namespace == "" || g.filter.includesNamespace(ref.Namespace)) &&
 		anyContains(g.filter.text, ref.ObjectName.String())
@@ -141,9 +134,6 @@ func (g *graph) addEdge(from, to *Box, label string, e Edge) *Edge {
 	if merged == nil {
 		merged = &Edge{From: from.ID, To: to.ID, Labels: []string{}, Verdict: Verdict{Outcome: Passes}, Query: e.Query}
 		g.edges[key] = merged
-	}
-	if p := g.problems[e.ProblemID]; p != nil {
-		p.affect(from)
 	}
 
 	// The merged Edge shows the worst outcome. In a tie, observed traffic wins over a connection that is only configured.
@@ -276,7 +266,7 @@ func (g *graph) connectBackend(from *Box, label string, name model.ServiceName, 
 	}
 
 	if s == nil {
-		to.Detail = "not found"
+		to.markMissing()
 		to.worsen(e.Verdict)
 		to.rank = from.rank
 	}

@@ -4,13 +4,16 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"minato/internal/model"
 	"minato/internal/model/observed"
 	"minato/internal/text/plural"
 )
+
+// missingTargetFailureTime is how long a link whose Service or port is gone counts as a failure. After that it is only
+// Doubtful, because nothing shows whether the client still tries.
+const missingTargetFailureTime = 2 * time.Minute
 
 // The units of Edge.PerMinute.
 const (
@@ -19,8 +22,8 @@ const (
 	unitLookups     = "lookups"
 )
 
-// addTraffic adds an Edge for each observed link. Links to a deleted Service or port are shown as failures, unless the
-// client is gone too or has since connected to another port of that Service.
+// addTraffic adds an Edge for each observed link. A link to a deleted Service or port is a problem only if a pod used
+// it until the end, still exists, and has not since connected to another port of that Service.
 func (g *graph) addTraffic(recorded traffic) {
 	lastSeen := map[[2]model.ObjectRef]time.Time{}
 	for _, l := range recorded.links {
@@ -32,7 +35,8 @@ func (g *graph) addTraffic(recorded traffic) {
 
 	for _, l := range recorded.links {
 		superseded := l.seenAt.Before(lastSeen[[2]model.ObjectRef{l.from, l.to}])
-		if g.missingTargetReason(l) != "" && (l.sampleSource == "" || superseded) {
+		wasInUse := l.activeSource != "" && l.seenAt.Sub(l.activeAt) < rateWindow
+		if g.missingTargetReason(l) != "" && (!wasInUse || superseded) {
 			continue
 		}
 		if l.protocol != "icmp" { // explain cannot trace ICMP, which has no ports
@@ -49,7 +53,7 @@ func (g *graph) addLink(l link) {
 	// Start with what the check has found about the Service's port.
 	missingTarget := g.missingTargetReason(l)
 	if l.to.Kind == "Service" {
-		if s, i := g.findServicePort(l); i >= 0 {
+		if s, i := g.findServicePort(l.linkKey); i >= 0 {
 			e = g.edgeToPort(s, i, l.isExternal)
 			label = portText(s.Ports[i])
 		} else {
@@ -113,6 +117,10 @@ func (g *graph) blameMissingTarget(from, to *Box, e *Edge, l link) {
 		Fix:     "restore the Service, or stop the client from calling it",
 	}
 
+	if time.Since(l.seenAt) > missingTargetFailureTime {
+		p.Outcome = Doubtful
+	}
+
 	s := g.snapshot.Service(l.to.ObjectName)
 	if s != nil {
 		var ports []string
@@ -129,14 +137,14 @@ func (g *graph) blameMissingTarget(from, to *Box, e *Edge, l link) {
 
 	g.blame(from, to, e, p, fmt.Sprintf("used port %d/%s, which is gone", l.port, l.protocol))
 	if s == nil {
-		to.Detail = "not found"
+		to.markMissing()
 		to.worsen(e.Verdict)
 	}
 }
 
 // findServicePort returns the destination Service of a link and the index of the port. The index is -1 if the Service
 // or the port does not exist.
-func (g *graph) findServicePort(l link) (*model.Service, int) {
+func (g *graph) findServicePort(l linkKey) (*model.Service, int) {
 	s := g.snapshot.Service(l.to.ObjectName)
 	if s == nil {
 		return nil, -1
@@ -149,7 +157,7 @@ func (g *graph) findServicePort(l link) (*model.Service, int) {
 // missingTargetReason returns a message if the Service or the port of a link no longer exists, and "" otherwise.
 // Conntrack cannot show this failure, because refused connections leave no entry.
 func (g *graph) missingTargetReason(l link) string {
-	s, i := g.findServicePort(l)
+	s, i := g.findServicePort(l.linkKey)
 	switch {
 	case l.to.Kind != "Service" || i >= 0:
 		return ""
@@ -172,29 +180,38 @@ func (g *graph) addRequests(l requestLink) {
 	}
 
 	// The edge is missing if the route has had another backend since, or if the proxy used a default backend.
-	e := g.edges[[2]string{route.ID, serviceRef(l.service).String()}]
-	if e == nil && !l.isProblem {
+	declared := g.edges[[2]string{route.ID, serviceRef(l.service).String()}]
+	if declared == nil && !l.isProblem {
 		return
 	}
 
-	to := g.boxRepresenting(serviceRef(l.service))
-	if e == nil {
-		e = g.addEdge(route, to, "", Edge{Verdict: Verdict{Outcome: Passes}, Query: route.Query})
+	e := Edge{Verdict: Verdict{Outcome: Passes}, Observed: true, PerMinute: l.perMinute(), Unit: unitRequests}
+	e.Query = route.Query
+	if declared != nil {
+		e.Query = declared.Query
 	}
 
-	e.Observed = true
-	e.PerMinute += l.perMinute()
-	e.Unit = unitRequests
-	if l.isProblem {
-		g.blame(route, to, e, l.problem(), l.describeFailures())
+	// The declared edge covers all ports of the Service, so look for findings about this port alone.
+	backend := linkKey{to: serviceRef(l.service), port: l.port, protocol: model.TCP.String()}
+	if s, i := g.findServicePort(backend); i >= 0 {
+		e.Verdict = g.edgeToPort(s, i, viaClusterIP).Verdict
+	} else if declared != nil {
+		e.Verdict = declared.Verdict
 	}
+
+	to := g.boxRepresenting(backend.to)
+	if l.isProblem {
+		g.blame(route, to, &e, l.problem(), l.describeFailures())
+	}
+	g.addEdge(route, to, "", e)
 }
 
 // addRouteTotal shows all requests of a route on the edge that leads to it, and reports those that fail in the proxy.
 func (g *graph) addRouteTotal(route *Box, l requestLink) {
 	if l.isProblem {
 		problem := g.problems[route.ProblemID]
-		if route.Outcome != Fails {
+		isExplained := route.Outcome == Fails && l.mainCause() == model.CauseInvalidRoute
+		if !isExplained {
 			p := l.problem()
 			p.ID = route.ID + " " + p.ID
 			p.Subject = route.ID
@@ -233,15 +250,13 @@ func (g *graph) addFailedName(l nameLink) {
 		return
 	}
 
+	diagnosis := observed.DiagnoseName(l.service, l.similar)
 	p := Problem{
-		ID:      "missing",
+		ID:      "name",
 		Outcome: l.strictOutcome(),
-		Cause:   fmt.Sprintf("the name does not resolve: there is no Service %s", l.service),
-		Fix:     "correct the name in the client's configuration, or create the Service",
+		Cause:   "the name does not resolve: " + diagnosis.Cause,
+		Fix:     diagnosis.Fix,
 		Since:   l.since(),
-	}
-	if l.similar.Name != "" {
-		p.Fix = fmt.Sprintf("did you mean %s? Correct the name in the client's configuration", l.similar)
 	}
 
 	e := Edge{
@@ -258,13 +273,13 @@ func (g *graph) addFailedName(l nameLink) {
 	g.blame(from, to, &e, p, plural.Count(failures, "lookup")+" failed in the last minute")
 	g.addEdge(from, to, "", e)
 
-	to.Detail = "not found"
+	to.markMissing()
 	to.worsen(e.Verdict)
 }
 
 // shortName names a Box in a problem. The kind is left out for Services and workloads, which are most boxes.
 func (b *Box) shortName() string {
-	if b.Namespace == "" || b.Kind == "Ingress" || b.Kind == model.KindGateway || strings.HasSuffix(b.Kind, "Route") {
+	if b.Namespace == "" || b.Role == RoleEntry {
 		return b.ID
 	}
 	return b.Namespace + "/" + b.Name

@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"slices"
@@ -19,10 +20,6 @@ const (
 	minFailureSpan  = 10 * time.Second // from the first failure to the last
 	clearAfter      = 30 * time.Second // without a failure
 )
-
-// maxReadingGap is the longest time between two readings that are compared. After a longer one, as when all pages were
-// closed, nobody knows when the counters grew.
-const maxReadingGap = 2 * time.Minute
 
 // sample is the traffic between two readings.
 type sample struct {
@@ -49,14 +46,16 @@ func (h *history) record(s sample) {
 	})
 
 	if s.failures > 0 {
-		h.noteFailures(s.at, s.at)
+		h.firstFailure = cmp.Or(h.firstFailure, s.at)
+		h.lastFailure = s.at
 	} else if s.at.Sub(h.lastFailure) >= clearAfter {
 		h.endRun()
 		return
 	}
 
 	// A problem stays until its share has halved, so that a share near the limit does not make the page blink.
-	attempts, failures := h.totalsOfRun()
+	attempts, _ := h.totalsSince(time.Time{})
+	_, failures := h.totalsOfRun()
 	share := float64(failures) / float64(max(attempts, failures, 1))
 	if h.isProblem {
 		h.isProblem = share >= minFailureShare/2
@@ -65,16 +64,6 @@ func (h *history) record(s sample) {
 
 	lastsLong := h.lastFailure.Sub(h.firstFailure) >= minFailureSpan
 	h.isProblem = lastsLong && failures >= minFailures && share >= minFailureShare
-}
-
-// noteFailures extends the current run of failures, or starts one.
-func (h *history) noteFailures(first, last time.Time) {
-	if h.firstFailure.IsZero() || first.Before(h.firstFailure) {
-		h.firstFailure = first
-	}
-	if last.After(h.lastFailure) {
-		h.lastFailure = last
-	}
 }
 
 func (h *history) endRun() {
@@ -95,9 +84,11 @@ func (h *history) forgetFailures() {
 }
 
 // totalsOfRun counts the attempts and failures since the run began, or in the last minute if it began earlier.
-func (h history) totalsOfRun() (attempts, failures int) {
+func (h history) totalsOfRun() (attempts, failures int) { return h.totalsSince(h.firstFailure) }
+
+func (h history) totalsSince(start time.Time) (attempts, failures int) {
 	for _, s := range h.samples {
-		if !s.at.Before(h.firstFailure) {
+		if !s.at.Before(start) {
 			attempts += s.attempts
 			failures += s.failures
 		}
@@ -163,17 +154,4 @@ func (h history) rate(count func(sample) int) int {
 		return 0
 	}
 	return int(math.Ceil(float64(total) / span.Minutes()))
-}
-
-// readingClock measures the time between readings.
-type readingClock struct{ previous time.Time }
-
-// tick returns the time since the previous reading, or 0 if there is none to compare with.
-func (c *readingClock) tick(now time.Time) time.Duration {
-	span := now.Sub(c.previous)
-	c.previous = now
-	if span > maxReadingGap {
-		return 0
-	}
-	return span
 }

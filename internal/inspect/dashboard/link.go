@@ -20,6 +20,8 @@ type linkKey struct {
 	to       model.ObjectRef
 	port     uint16 // a NodePort, or a port of the destination
 	protocol string
+	// isOutsideDenial keeps the denied clients from outside apart from the admitted ones, whose failures are problems.
+	isOutsideDenial bool
 }
 
 // link summarizes the connections from one workload to one port.
@@ -33,11 +35,16 @@ type link struct {
 	seenAt       time.Time // when a listing last had such a connection
 	diagnosis    diagnosis
 
+	// activeSource is a pod that had a new or open connection at activeAt. It is empty once that pod is gone.
+	activeSource string
+	activeAt     time.Time
+
 	// These count what that listing had.
 	connectionCount int // open connections
 	newConnections  int
 	newlyUnanswered int
 	deniedPackets   uint64 // since the node began to deny them
+	hasRecentDenial bool   // one of those packets came in the last seconds
 }
 
 // diagnosis says why the connections of a link fail.
@@ -58,6 +65,12 @@ func (l *link) continueFrom(old *link, now time.Time, span time.Duration) {
 		l.history = old.history
 		l.diagnosis = old.diagnosis
 	}
+	if l.activeSource != "" {
+		l.activeAt = now
+	} else if old != nil {
+		l.activeSource = old.activeSource
+		l.activeAt = old.activeAt
+	}
 	if !l.hasFailures() {
 		l.diagnosis = diagnosis{}
 	}
@@ -68,8 +81,11 @@ func (l *link) continueFrom(old *link, now time.Time, span time.Duration) {
 	}
 
 	// A denied connection may also be listed as unanswered, so do not add the two.
-	if l.deniedPackets > deniedBefore {
+	if l.deniedPackets > deniedBefore && l.hasRecentDenial {
 		s.failures = int(l.deniedPackets - deniedBefore)
+		if span == 0 { // only the time of the last packet is known
+			s.failures = 1
+		}
 		l.diagnosis.isDenied = true
 	}
 	l.record(s)
@@ -94,9 +110,11 @@ func (l *link) applyExplanation(r explain.Result, now time.Time) (resolved bool)
 		l.diagnosis.fix = r.Fix
 		l.diagnosis.yaml = policies.SuggestedYAML
 	}
-	if slices.ContainsFunc(decisions, func(d explain.PolicyDecision) bool { return d.Verdict == explain.PolicyDenied }) {
-		l.diagnosis.isDenied = true
-	}
+
+	// A link from outside has many clients, and policies may deny only some of them.
+	isDenied := func(d explain.PolicyDecision) bool { return d.Verdict == explain.PolicyDenied }
+	staysDenied := l.diagnosis.isDenied && (l.from.Kind != kindOutside || l.isOutsideDenial)
+	l.diagnosis.isDenied = staysDenied || slices.ContainsFunc(decisions, isDenied)
 	return false
 }
 
@@ -107,6 +125,8 @@ func (l link) outcome() Outcome {
 	switch {
 	case l.isIntendedRefusal():
 		return Passes
+	case l.diagnosis.isDenied && l.from.Kind == kindNodes && l.hasFailures():
+		return Doubtful // after SNAT, a client from outside has a node's address
 	case l.diagnosis.isDenied:
 		return l.strictOutcome()
 	case l.isProblem:
@@ -126,7 +146,7 @@ func (l link) problem() Problem {
 		Since:   l.since(),
 	}
 	if l.diagnosis.isDenied {
-		p.ID = "denied"
+		p.ID = "denied " + l.from.String() // each client may need another fix
 		p.Cause = "a NetworkPolicy denies it"
 		p.Fix = "allow the client in a NetworkPolicy"
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"minato/internal/model"
 )
@@ -41,6 +42,7 @@ type Map struct {
 type Box struct {
 	ID        string   `json:"id"` // such as "Service shop/web"
 	Kind      string   `json:"kind"`
+	Role      Role     `json:"role"`
 	Namespace string   `json:"namespace,omitempty"`
 	Name      string   `json:"name"`
 	Workload  string   `json:"workload,omitempty"` // the workload behind a Service, such as "Deployment web"
@@ -53,6 +55,32 @@ type Box struct {
 	passesFilter bool
 	service      *model.Service
 	incoming     []*Edge // for an Ingress, a Gateway or a route: the edges that lead to it
+}
+
+// Role decides the shape of a Box.
+type Role string
+
+// The roles.
+const (
+	RoleEntry   Role = "entry" // an Ingress, a Gateway or a route
+	RoleService Role = "service"
+	RoleMissing Role = "missing" // a Service that does not exist
+	RoleOther   Role = "workload"
+)
+
+func roleOf(kind string) Role {
+	switch {
+	case kind == "Service":
+		return RoleService
+	case kind == "Ingress", kind == model.KindGateway, strings.HasSuffix(kind, "Route"):
+		return RoleEntry
+	}
+	return RoleOther
+}
+
+func (b *Box) markMissing() {
+	b.Role = RoleMissing
+	b.Detail = "not found"
 }
 
 // Edge summarizes all connections from one Box to another.

@@ -123,7 +123,7 @@ func (s *site) handler() http.Handler {
 func (s *site) look(query string) dashboard.State {
 	time.Sleep(5 * time.Second)
 	state := ask[dashboard.State](s.t, s.handler(), "/state?"+query)
-	if query == "" {
+	if !strings.Contains(query, "text=") && !strings.Contains(query, "focus=") { // those narrow only the map
 		s.expectAgreement(state)
 	}
 	return state
@@ -224,7 +224,7 @@ func TestUnansweredConnectionsFailWhileNewOnesCome(t *testing.T) {
 
 func denial(from, to string) flows.Flow {
 	return flows.Flow{Protocol: "tcp", Client: netip.MustParseAddrPort(from + ":0"), State: flows.Denied,
-		Backend: netip.MustParseAddrPort(to), Packets: 3}
+		Backend: netip.MustParseAddrPort(to), Packets: 3, TTLSeconds: 299}
 }
 
 func TestADenialIsAWarningAtOnceAndAFailureWhileItsPacketsGrow(t *testing.T) {
@@ -237,7 +237,7 @@ func TestADenialIsAWarningAtOnceAndAFailureWhileItsPacketsGrow(t *testing.T) {
 		}
 
 		time.Sleep(5 * time.Second)
-		s.flows[1].Packets++
+		s.flows[1].Packets += 2
 		s.expect("", "Deployment cart > Service api doubtful", "Deployment cart > outside fails")
 
 		time.Sleep(time.Minute)
@@ -251,7 +251,7 @@ func TestACuredConnectionOfTheProxyPassesAtOnce(t *testing.T) {
 		s.flows = []flows.Flow{denial("10.1.0.0", "10.1.0.4:8080")}
 		s.expect("", "Ingress proxy > Service api doubtful")
 		time.Sleep(5 * time.Second)
-		s.flows[0].Packets++
+		s.flows[0].Packets += 2
 		s.expect("", "Ingress proxy > Service api fails")
 		s.expect("", "Ingress proxy > Service api fails")
 		s.allowed = true
@@ -335,7 +335,7 @@ func TestAFloodOfConnectionsIsBoundedAndHidesNoFailure(t *testing.T) {
 		s.flows = append(s.flows, denial("10.1.0.3", "10.1.0.4:8080"))
 		s.look("")
 		time.Sleep(5 * time.Second)
-		s.flows[len(s.flows)-1].Packets++
+		s.flows[len(s.flows)-1].Packets += 2
 		m := s.look("").Map
 		if len(m.Boxes) != dashboard.MaxBoxes || len(m.Edges) != dashboard.MaxEdges ||
 			len(m.Boxes)+m.OmittedBoxes != 503 || len(m.Edges)+m.OmittedEdges != dashboard.MaxLinks+1 ||
@@ -398,7 +398,31 @@ func TestRecentArrowsTurnRedWhenTheirPortOrServiceIsGone(t *testing.T) {
 		}
 		s.flows = []flows.Flow{flow("10.1.0.1", "default/web", 81)}
 		s.expect("", "Deployment cart > Service api fails", "Deployment cart > Service web passes")
+		time.Sleep(110 * time.Second)
+		s.expect("", "Deployment cart > Service api doubtful", "Deployment cart > Service web passes")
 	})
+}
+
+func TestRemovingAServiceThatNoPodUsesAnyMoreIsNoProblem(t *testing.T) {
+	for scenario, before := range map[string]func(*site){
+		"the client's pod is replaced": func(s *site) { s.pods = s.pods[1:] },
+		"the client stopped a minute ago": func(s *site) {
+			s.flows[0].State = "time wait"
+			time.Sleep(time.Minute)
+		},
+	} {
+		t.Run(scenario, func(t *testing.T) {
+			withSite(t, func(s *site) {
+				s.flows = []flows.Flow{flow("10.1.0.1", "default/api", 80), flow("192.0.2.1", "default/api", 80)}
+				s.look("")
+				before(s)
+				s.look("")
+				s.flows = nil
+				s.source.now = s.snapshot.Edit(func(e *model.Editor) { e.DeleteService(name("api")) })
+				s.expect("")
+			})
+		})
+	}
 }
 
 func TestTheMapDrawsTheCallsOfWorkloadsWithoutAnyConnection(t *testing.T) {

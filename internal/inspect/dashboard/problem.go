@@ -3,7 +3,6 @@ package dashboard
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -17,6 +16,9 @@ const (
 	// MaxProblems limits the problems that a State lists.
 	MaxProblems = 50
 	maxEffects  = 3
+
+	// A problem that is found this soon after a page has opened was probably there before.
+	firstReadingsTime = 10 * time.Second
 )
 
 // Problem is one thing that fails, or is likely to. It is the only source of a verdict: the headline counts the
@@ -38,7 +40,7 @@ type Problem struct {
 	effects    []effect
 	reason     string          // for tooltips; shorter than Cause
 	rank       int             // orders the problems of one Outcome
-	namespaces map[string]bool // the namespaces in which it is listed; "" stands for all
+	namespaces map[string]bool // the namespaces in which it is listed; if there are none, it is listed in all
 }
 
 // effect is what a problem does to the traffic of one client.
@@ -210,15 +212,41 @@ func (g *graph) addComponentProblems(box func() *Box, subject string, components
 	}
 }
 
-// listProblems fills in the problems of a State, worst first.
-func (g *graph) listProblems(out *State, onsets *onsets) {
-	all := slices.Collect(maps.Values(g.problems))
-	onsets.date(all)
+// settleVerdicts gives all boxes and edges the final outcome of their problems, which may have got worse since it
+// marked them. It unmarks a neighbor whose problem does not concern the chosen namespace, and so is not listed.
+func (g *graph) settleVerdicts() {
+	for _, e := range g.edges {
+		if p := g.problems[e.ProblemID]; p != nil {
+			p.affect(g.boxes[e.From])
+			p.affect(g.boxes[e.To])
+		}
+	}
 
+	settle := func(v *Verdict) {
+		if p := g.problems[v.ProblemID]; p != nil && g.isListed(p) {
+			v.Outcome = p.Outcome
+		} else {
+			*v = Verdict{Outcome: Passes}
+		}
+	}
+	for _, e := range g.edges {
+		settle(&e.Verdict)
+	}
+	for _, b := range g.boxes {
+		settle(&b.Verdict)
+	}
+}
+
+func (g *graph) isListed(p *Problem) bool {
+	isClusterWide := len(p.namespaces) == 0
+	return g.filter.namespace == "" || p.namespaces[g.filter.namespace] || isClusterWide
+}
+
+// listProblems fills in the problems of a State, worst first.
+func (g *graph) listProblems(out *State) {
 	out.Problems = []*Problem{}
-	for _, p := range all {
-		isClusterWide := len(p.namespaces) == 0
-		if g.filter.namespace != "" && !p.namespaces[g.filter.namespace] && !isClusterWide {
+	for _, p := range g.problems {
+		if !g.isListed(p) {
 			continue
 		}
 
@@ -237,42 +265,42 @@ func (g *graph) listProblems(out *State, onsets *onsets) {
 	out.Problems = out.Problems[:min(len(out.Problems), MaxProblems)]
 }
 
+// markServices adds the failures of live traffic to the listed Services, which the check alone would show as working.
+func markServices(out *State) {
+	for i := range out.Services {
+		s := &out.Services[i]
+		box := serviceRef(model.ServiceName{Namespace: s.Namespace, Name: s.Name}).String()
+		for _, p := range out.Problems {
+			if p.Box == box && p.From != "" && p.Outcome == Fails {
+				s.Working = false
+				s.Problems = append(s.Problems, p.Subject+": "+p.Cause)
+			}
+		}
+	}
+}
+
 // onsets remembers since when each problem exists. All pages share it.
 type onsets struct {
 	mu            sync.Mutex
-	clock         readingClock
 	watchingSince time.Time
-	byID          map[string]onset
+	sinceByID     map[string]int64
 }
 
-type onset struct {
-	since      int64
-	mayBeOlder bool
-}
-
-// date sets Since in all problems that exist now, and forgets the others.
-func (o *onsets) date(problems []*Problem) {
+// fillIn sets Since in all problems that exist now, and forgets the others.
+func (o *onsets) fillIn(problems map[string]*Problem, watchingSince time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
-	now := time.Now()
-	if o.clock.tick(now) == 0 && !now.Equal(o.watchingSince) {
-		o.watchingSince = now
+	if watchingSince != o.watchingSince {
+		o.watchingSince = watchingSince
+		o.sinceByID = nil
 	}
 
-	current := map[string]onset{}
-	for _, p := range problems {
-		first, known := o.byID[p.ID]
-		if !known {
-			first.since = cmp.Or(p.Since, now.Unix())
-			// The first check and the first readings take a moment.
-			untilStart := time.Unix(first.since, 0).Sub(o.watchingSince).Abs()
-			first.mayBeOlder = untilStart < minFailureSpan
-		}
-
-		current[p.ID] = first
-		p.Since = first.since
-		p.MayBeOlder = first.mayBeOlder
+	current := map[string]int64{}
+	for id, p := range problems {
+		p.Since = cmp.Or(o.sinceByID[id], p.Since, time.Now().Unix())
+		p.MayBeOlder = time.Unix(p.Since, 0).Before(watchingSince.Add(firstReadingsTime))
+		current[id] = p.Since
 	}
-	o.byID = current
+	o.sinceByID = current
 }

@@ -112,6 +112,7 @@ func TestWhenFailingRequestsAreAProblem(t *testing.T) {
 		{"a share near the limit does not blink", model.CauseBackendError, 100, []int{5, 5, 5, 4, 4, 6}, "..XXXX"},
 		{"an outage that leaves a trickle", model.CauseBackendError, 100,
 			[]int{6, 6, 6, 1, 1, 1, 1, 1, 1, 1, 1, 1}, "..XXXXXXXX.."},
+		{"a few failures among many requests", model.CauseReset, 10, []int{0, 0, 0, 0, 0, 2, 0, 1, 0}, "........."},
 		{"an allowlist", model.CauseDenied, 10, []int{10, 10, 10, 10}, "...."},
 		{"clients that leave", model.CauseClientGone, 10, []int{10, 10, 10, 10}, "...."},
 		{"a cause of a later release", "novel", 10, []int{10, 10, 10, 10}, "...."},
@@ -179,30 +180,94 @@ func TestRequestsThatFailInTheProxyMarkTheRoute(t *testing.T) {
 	})
 }
 
+func TestAProblemOutlastsAMissedReport(t *testing.T) {
+	withIngress(t, func(s *site) {
+		for range 3 {
+			s.look("")
+			s.request(5, "api", model.CauseBackendError)
+		}
+		const problem = "fails Ingress shop → api: the backend itself responds with a 5xx status"
+		if listed := s.expectProblems("", problem).Services[0]; listed.Name != "api" || listed.Working {
+			t.Errorf("the list of Services has %+v", listed)
+		}
+
+		s.reports = observed.Reports{Unwatched: []string{"node1: no answer"}}
+		s.expectProblems("", problem)
+	})
+}
+
+func TestABrokenPortHidesNoFailureOfAnother(t *testing.T) {
+	withIngress(t, func(s *site) {
+		s.service(name("api"), "10.1.0.4", func(api *model.Service) {
+			api.Ports = append(api.Ports, model.Port{Name: "admin", Protocol: model.TCP, Port: 81})
+		})
+		paths := &s.snapshot.Ingress(name("shop")).Rules[0].Paths
+		*paths = append(*paths, model.IngressPath{Path: "/admin", Backend: model.IngressBackend{Service: "api", Port: 81}})
+		s.broken(model.PortClosed, "Service", "api", "spec.ports[1].targetPort")
+		for range 3 {
+			s.look("")
+			s.request(5, "api", model.CauseTimeout)
+		}
+		s.expectProblems("", "fails Ingress shop → api: the backend does not respond before the timeout",
+			"fails Service api: PortClosed")
+	})
+}
+
+func TestEachDeniedClientIsAProblemOfItsOwnUnlessItHasGivenUp(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.pod("debug", "", "10.1.0.7")
+		for _, client := range []string{"10.1.0.1", "10.1.0.3", "172.30.0.11", "10.1.0.7"} {
+			s.flows = append(s.flows, denial(client, "10.1.0.4:8080"))
+		}
+		s.flows[3].TTLSeconds = 60
+		for range 3 {
+			s.look("")
+			s.flows[0].Packets += 5
+			s.flows[2].Packets += 5 // may be a scanner, after SNAT
+		}
+
+		const denies = " → api: a NetworkPolicy denies it"
+		s.expectProblems("", "fails cart"+denies, "doubtful web"+denies, "doubtful nodes"+denies)
+	})
+}
+
+func TestANeighborIsNotMarkedForAProblemOfAnotherNamespace(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.service(model.ServiceName{Namespace: "data", Name: "db"}, "10.1.0.8")
+		s.broken(model.AddressMissing, "Service", "db", "spec.type")
+		s.findings[0].Namespace = "data"
+		s.flows = []flows.Flow{flow("10.1.0.1", "data/db", 80)}
+		s.expectProblems("in=data", "fails Service data/db: AddressMissing")
+		s.expectProblems("in=default")
+	})
+}
+
 func TestCountersFromBeforeThePageOpenedAreNoRate(t *testing.T) {
 	for name, c := range map[string]struct {
-		lastFailure time.Duration
-		goesOn      bool
-		want        int
+		firstFailure time.Duration // by default, an hour ago
+		lastFailure  time.Duration
+		goesOn       bool
+		want         int
 	}{
 		"an outage that has ended": {lastFailure: 2 * time.Minute},
+		"rare failures for a day":  {firstFailure: 24 * time.Hour, goesOn: true},
 		"one that has just ended":  {lastFailure: time.Second},
 		"one that goes on":         {lastFailure: time.Second, goesOn: true, want: 1},
 	} {
 		withIngress(t, func(s *site) {
 			s.request(1000, "api", model.CauseRefused)
-			s.reports.Reports[0].Requests[0].Tally = observed.Tally{Count: 1000, FirstAge: time.Hour, LastAge: c.lastFailure}
+			entry := &s.reports.Reports[0].Requests[0]
+			entry.FirstAge, entry.LastAge = max(c.firstFailure, time.Hour), c.lastFailure
 			s.look("")
-			began := time.Now().Add(-time.Hour)
 			if c.goesOn {
 				s.request(5, "api", model.CauseRefused)
 			}
 
 			state := s.look("")
-			if len(state.Problems) != c.want || state.Map.Edges[0].PerMinute != 60*c.want {
+			if len(state.Problems) != c.want || (state.Map.Edges[0].PerMinute == 60) != c.goesOn {
 				t.Fatalf("%s: %d problems, %+v", name, len(state.Problems), state.Map.Edges[0])
 			}
-			if c.goesOn && state.Problems[0].Since != began.Unix() {
+			if c.want > 0 && !state.Problems[0].MayBeOlder {
 				t.Errorf("%s: %+v", name, state.Problems[0])
 			}
 		})
@@ -291,6 +356,11 @@ func TestProblemsAreListedWorstFirstAndByNamespace(t *testing.T) {
 		s.expectProblems("in=data", node, db)
 		s.expectProblems("in=default", node, db, policy) // its cart calls db
 		s.expectProblems("in=other", node)
+
+		time.Sleep(time.Hour) // no page is open
+		if p := s.look("").Problems[1]; p.Since != time.Now().Unix() || !p.MayBeOlder {
+			t.Errorf("after a break: %+v", p)
+		}
 	})
 }
 

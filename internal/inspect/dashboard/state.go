@@ -149,7 +149,10 @@ func (s *server) buildState(f filter) State {
 
 	g := newGraph(snapshot, in, f)
 	g.addNodeProblems(out.Nodes, out.ClusterComponents)
-	g.listProblems(&out, &s.onsets)
+	g.settleVerdicts()
+	s.onsets.fillIn(g.problems, s.attendance.watchingSince())
+	g.listProblems(&out)
+	markServices(&out)
 	out.Map = s.buildMap(g, in.traffic)
 	out.Namespaces = listNamespaces(g)
 	return out

@@ -18,6 +18,7 @@ import (
 	"minato/internal/inspect/flows"
 	"minato/internal/inspect/flows/printer"
 	"minato/internal/model"
+	"minato/internal/model/netpol"
 	"minato/internal/sys/controlsocket"
 )
 
@@ -175,6 +176,10 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 		return traffic{}, nil
 	}
 
+	if ctx.Err() != nil { // throttledReader drops the result, so it must not count as a reading
+		return traffic{}, ctx.Err()
+	}
+
 	for _, f := range newFlows {
 		counter.countFlow(f)
 	}
@@ -195,6 +200,7 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 		// The pod of a link's sample connection may be gone. If so, use another pod of its workload.
 		for _, l := range r.links {
 			l.sampleSource = index.runningSource(client{workload: l.from, explainFrom: l.sampleSource})
+			l.activeSource = index.runningPod(client{workload: l.from, explainFrom: l.activeSource})
 		}
 
 		r.diagnoseFailures(ctx, now)
@@ -204,7 +210,7 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 
 		slices.SortFunc(result.links, func(a, b link) int {
 			return cmp.Or(a.from.Compare(b.from), a.to.Compare(b.to), cmp.Compare(a.port, b.port),
-				cmp.Compare(a.protocol, b.protocol))
+				cmp.Compare(a.protocol, b.protocol), model.CompareBool(a.isOutsideDenial, b.isOutsideDenial))
 		})
 	}
 
@@ -230,6 +236,7 @@ func (r *recorder) mergeLinks(counter *linkCounter, now time.Time) {
 		expired := now.Sub(old.seenAt) >= linkTTL
 		if counter.currentLinks[old.linkKey] == nil && !expired && len(counter.currentLinks) < MaxLinks {
 			old.connectionCount = 0
+			old.deniedPackets = 0
 			old.record(sample{at: now, span: span})
 			counter.currentLinks[old.linkKey] = old
 		}
@@ -299,6 +306,7 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 
 	from := c.clients().clientAt(f.Client.Addr(), f.ClientPod)
 	key.from = from.workload
+	key.isOutsideDenial = denied && key.from.Kind == kindOutside
 	l := c.currentLinks[key]
 	fails := denied || unanswered
 	if l == nil {
@@ -324,7 +332,15 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 	}
 
 	l.deniedPackets += f.Packets
-	if isListed && !slices.Contains(notOpenStates, f.State) {
+	if denied && netpol.DenialTTL-time.Duration(f.TTLSeconds)*time.Second < clearAfter {
+		l.hasRecentDenial = true
+	}
+
+	isOpen := isListed && !slices.Contains(notOpenStates, f.State)
+	if isOpen || isNew {
+		l.activeSource = cmp.Or(c.clients().runningPod(from), l.activeSource)
+	}
+	if isOpen {
 		l.connectionCount++
 	}
 	if isNew {

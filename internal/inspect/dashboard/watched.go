@@ -69,7 +69,7 @@ func countRefusals(in inputs, f filter) []string {
 		}
 	}
 	for _, l := range in.traffic.links {
-		if l.isIntendedRefusal() && f.includesNamespace(l.to.Namespace) {
+		if l.isOutsideDenial && f.includesNamespace(l.to.Namespace) {
 			rates["packets from outside that NetworkPolicies deny"] += l.failuresPerMinute()
 		}
 	}

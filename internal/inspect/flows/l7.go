@@ -111,11 +111,9 @@ func countFailedName(report *observed.Report, name observed.FailedName, workload
 	c.ClientWorkload = workload
 	c.Similar = nameOrEmpty(name.Similar)
 	c.IsFailure = true
-	c.Reason = "there is no such Service"
-	c.Fix = "create it, or correct the name in the client"
-	if c.Similar != "" {
-		c.Fix = "did you mean " + c.Similar + "?"
-	}
+
+	diagnosis := observed.DiagnoseName(name.Service, name.Similar)
+	c.Reason, c.Fix = diagnosis.Cause, diagnosis.Fix
 	return c
 }
 

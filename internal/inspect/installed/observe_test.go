@@ -177,7 +177,7 @@ func TestTheSummaryJoinsOldAgentsAndNewPods(t *testing.T) {
 		`{"protocol":"tcp","client":"10.0.2.1:1","service":"shop/api","frontend":"10.96.0.1:80"}`))
 
 	const (
-		name       = "shop/cart shop/wbe unknown name 2 lookups there is no such Service; did you mean shop/web?"
+		name       = "shop/cart shop/wbe unknown name 2 lookups there is no Service shop/wbe; did you mean shop/web?"
 		connection = "shop/cart shop/api:80 ok 1"
 		old        = "not watched: pod minato-system/agent-node2: too old"
 	)

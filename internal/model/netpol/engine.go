@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+	"time"
 
 	"minato/internal/model"
 )
@@ -145,6 +146,9 @@ func ProxyPods(takenOver []*model.ProxyConfig) []VirtualPod {
 // ProxySourceAddr returns the source address that a node's proxy uses to connect to pods while policies exist. It is
 // the network address of the node's pod CIDR, which no pod gets.
 func ProxySourceAddr(podRange netip.Prefix) netip.Addr { return podRange.Masked().Addr() }
+
+// DenialTTL is how long a node remembers a Denial after its last packet.
+const DenialTTL = 5 * time.Minute
 
 // Denial counts the packets that a node has denied from one address to another address and port.
 type Denial struct {

@@ -67,3 +67,12 @@ func Diagnose(cause model.ResponseCause) Diagnosis {
 	}
 	return Diagnosis{Cause: string(cause)}
 }
+
+// DiagnoseName describes the lookups of a missing Service. similar may be zero.
+func DiagnoseName(missing, similar model.ServiceName) Diagnosis {
+	d := Diagnosis{"there is no Service " + missing.String(), "correct the name in the client, or create the Service"}
+	if similar.Name != "" {
+		d.Fix = "did you mean " + similar.String() + "?"
+	}
+	return d
+}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -20,12 +19,8 @@ import (
 // the old one is deleted. If a crash leaves both active, the next table takes the third name.
 func TableNames() []string { return []string{"minato-policy-a", "minato-policy-b", "minato-policy-c"} }
 
-// A node records up to MaxDenials denied connections per direction and IP family. Each record expires DenialTTL after
-// its last packet.
-const (
-	MaxDenials = 4096
-	DenialTTL  = 5 * time.Minute
-)
+// A node records up to MaxDenials denied connections per direction and IP family.
+const MaxDenials = 4096
 
 const (
 	podToItselfSet       = "self" // matches a pod that connects to itself
@@ -134,7 +129,7 @@ func (l tableLayout) buildSets() []nfnl.Set {
 			Size:             MaxDenials,
 			KeyType:          nfnl.Concat(addrType, addrType, nfnl.TypeProto, nfnl.TypePort),
 			KeyLen:           2*addrLen + 8,
-			DefaultTimeoutMS: uint64(DenialTTL.Milliseconds()),
+			DefaultTimeoutMS: uint64(netpol.DenialTTL.Milliseconds()),
 		})
 	}
 

@@ -33,6 +33,7 @@ let chosen = {};
 let answer;
 let namespace = new URLSearchParams(location.hash.slice(1)).get("namespace") ?? "";
 let focus = ""; // the ID of the box that the map shows with its neighbors only
+let awaitedProblem = ""; // the ID of the problem to choose once the focus has arrived
 let filterOfState = { text: "", focus: "" };
 
 function connect() {
@@ -43,6 +44,10 @@ function connect() {
     drawProblems(next);
     draw();
     explain();
+
+    const awaited = awaitedProblem;
+    awaitedProblem = "";
+    chooseProblem(awaited);
   }, () => {
     showOutage("The connection to minato is lost; trying again. This is the last known state.");
     showHeadline("unknown", "Not connected", "");
@@ -173,9 +178,14 @@ function chooseProblem(id) {
 
   showView("map");
   const item = itemOf(keyOfProblem(problem));
-  if (!item) return setFocus(problem.box);
+  if (!item && focus !== problem.box) {
+    awaitedProblem = id;
+    return setFocus(problem.box);
+  }
+  if (!item) return;
 
-  reveal(item.area);
+  $("map").scrollIntoView({ block: "start" }); // in a narrow window, the map is below the problems
+  reveal(item);
   chooseOnMap(keyOfProblem(problem));
 }
 
@@ -317,7 +327,10 @@ for (const id of ["focus", "unfocus"]) {
 }
 
 for (const view of ["map", "lists"]) $("show-" + view).addEventListener("click", () => showView(view));
-$("clear").addEventListener("click", clear);
+$("clear").addEventListener("click", () => {
+  clear();
+  $("explain").focus({ preventScroll: true }); // the button is hidden now
+});
 $("protocol").addEventListener("change", () => /** @type {HTMLFormElement} */ ($("question")).requestSubmit());
 addEventListener("resize", drawLines);
 document.addEventListener("toggle", drawLines, true);

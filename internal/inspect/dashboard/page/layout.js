@@ -235,7 +235,7 @@ function arrangeComponent(edges) {
   const cells = new Map();
   /** @type {(Cell | undefined)[][]} */
   const stacks = [];
-  for (const [id, column] of assignColumns(edges)) {
+  for (const [id, column] of foldColumns(assignColumns(edges))) {
     const stack = stacks[column] ??= [];
     const cell = { column, row: stack.length };
     stack.push(cell);
@@ -275,6 +275,23 @@ function swap(stack, a, b) {
     const cell = stack[row];
     if (cell) cell.row = row;
   }
+}
+
+/**
+ * foldColumns splits each column that is much higher than the map is wide, as when many clients share one database.
+ * @param {Map<string, number>} columns
+ */
+function foldColumns(columns) {
+  const maxRows = Math.max(12, Math.ceil(Math.sqrt(2 * columns.size)));
+  /** @type {Map<string, number>} */
+  const folded = new Map();
+  let first = 0;
+  for (const [, stack] of [...Map.groupBy(columns, ([, column]) => column)].sort(([a], [b]) => a - b)) {
+    const parts = Math.ceil(stack.length / maxRows);
+    stack.forEach(([id], i) => folded.set(id, first + Math.floor(i * parts / stack.length)));
+    first += parts;
+  }
+  return folded;
 }
 
 /**

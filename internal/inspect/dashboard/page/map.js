@@ -15,6 +15,7 @@ import { reveal, setContent, showStart } from "./viewport.js";
  * @property {string | undefined} problem The ID of its worst problem.
  * @property {string} description
  * @property {Rectangle} area
+ * @property {Rectangle} core The part of area that matters most.
  */
 
 export const signs = { fails: "✕", doubtful: "!", passes: "" };
@@ -32,6 +33,7 @@ let subject = "";
 let items = new Map();
 /** @type {string | undefined} */
 let chosenKey;
+let isPainting = false; // fill may restore the focus, which must not move the map
 
 /**
  * itemOf returns the box or the edge with a key, if the map has it.
@@ -61,7 +63,7 @@ export function drawMap(state, filter, chosen) {
   if (state === drawn && !isNew) return highlight();
 
   drawn = state;
-  describe(state.map, filter.text);
+  describe(state.map, filter.text || filter.focus);
   $("legend-observed").hidden = !state.map.edges.some(e => e.observed);
   $("sheet").toggleAttribute("data-loading", !!state.coverage.loading);
   if (isNew) rearrange();
@@ -99,16 +101,18 @@ function paint({ map, problems }) {
   const inReadingOrder = boxes.toSorted((a, b) => (a.namespace ?? "").localeCompare(b.namespace ?? "") ||
     boxArea(a.id).x - boxArea(b.id).x || boxArea(a.id).y - boxArea(b.id).y);
 
+  isPainting = true;
   fill($("frames"), layout.frames.map(frameElement));
   fill($("boxes"), inReadingOrder.map(boxButton));
   fill($("edges"), routes.toReversed().map(edgeButton));
   fill($("labels"), labels.toReversed());
+  isPainting = false;
 
   items = new Map(routes.map(route => [edgeKey(route.edge), edgeItem(route)]));
   for (const b of boxes) items.set("box/" + b.id, boxItem(b, map.edges));
 
   const urgent = problems.map(p => items.get(keyOfProblem(p))).find(Boolean);
-  setContent(contentArea(), urgent?.area);
+  setContent(contentArea(), urgent);
   highlight();
 }
 
@@ -178,6 +182,7 @@ function boxItem(b, edges) {
     problem: b.problem ?? troubled?.problem,
     description: [b.id, b.workload, ...b.ports ?? [], b.detail].filter(Boolean).join(", "),
     area: boxArea(b.id),
+    core: boxArea(b.id),
   };
 }
 
@@ -193,6 +198,7 @@ function edgeItem({ edge, origin }) {
     problem: edge.problem,
     description: [`${edge.from} → ${edge.to}`, ...edge.labels, ...traffic(edge)].join(", "),
     area: bounds([source, boxArea(edge.to)]),
+    core: boxArea(edge.to),
   };
 }
 
@@ -207,13 +213,6 @@ function traffic(e) {
 const verdictText = v => v.reason && `${v.outcome}: ${plain(v.reason)}`;
 
 /** @param {Box} b */
-function roleOf(b) {
-  if (b.detail === "not found") return "service missing";
-  if (b.kind === "Service") return "service";
-  return /^(Ingress|Gateway|.*Route)$/.test(b.kind) ? "entry" : "workload";
-}
-
-/** @param {Box} b */
 function boxButton(b) {
   const ports = b.ports?.map(port => port.replace("/tcp", "")) ?? [];
   const shownPorts = ports.length > 2 ? `:${ports[0]} …` : ports.map(port => ":" + port).join(" ");
@@ -222,7 +221,7 @@ function boxButton(b) {
   const name = el("strong", {}, b.name);
   name.style.fontSize = nameSize(b.name) + "px";
   const button = el("button", {
-    "type": "button", "class": "box " + roleOf(b), "aria-label": label, "title": label,
+    "type": "button", "class": "box " + b.role, "aria-label": label, "title": label,
     "data-key": "box/" + b.id, "data-id": b.id, "data-outcome": b.outcome,
   },
   name,
@@ -321,7 +320,7 @@ for (const event of ["pointerover", "pointerleave", "focusin", "focusout"]) {
 $("sheet").addEventListener("focusin", ({ target }) => {
   const item = target instanceof Element && target.matches(":focus-visible") &&
     items.get(target.getAttribute("data-key") ?? "");
-  if (item) reveal(item.area);
+  if (item && !isPainting) reveal(item);
 });
 $("edges").addEventListener("keydown", event => {
   if (event.key !== "Enter" && event.key !== " ") return;

@@ -18,6 +18,7 @@ export interface Verdict {
 export interface Box extends Verdict {
   id: string;
   kind: string;
+  role: "entry" | "service" | "missing" | "workload";
   namespace?: string;
   name: string;
   workload?: string;

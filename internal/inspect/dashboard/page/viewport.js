@@ -3,6 +3,7 @@
 import { $ } from "./dom.js";
 
 /** @import { Point, Rectangle } from "./routing.js" */
+/** @typedef {{area: Rectangle, core: Rectangle}} Target If its area is too large for the window, its core is shown. */
 
 const minZoom = 0.1;
 const maxZoom = 2;
@@ -13,7 +14,7 @@ const dragThreshold = 4; // pixels that the pointer may move during a click
 const view = { x: 0, y: 0, zoom: 1 };
 /** @type {Rectangle} */
 let content = { x: 0, y: 0, width: 1, height: 1 };
-/** @type {Rectangle | undefined} */
+/** @type {Target | undefined} */
 let mostUrgent;
 let movedByUser = false;
 
@@ -45,6 +46,14 @@ function centerOn(area) {
   apply();
 }
 
+/** @param {Target} target */
+function partToShow({ area, core }) {
+  const zoom = Math.max(view.zoom, readableZoom);
+  const fits = area.width * zoom + margin <= $("sheet").clientWidth &&
+    area.height * zoom + margin <= $("sheet").clientHeight;
+  return fits ? area : core;
+}
+
 /** @param {Rectangle} area */
 function isVisible(area) {
   const [x, y] = [view.x + area.x * view.zoom, view.y + area.y * view.zoom];
@@ -56,25 +65,26 @@ function isVisible(area) {
 export function showStart() {
   movedByUser = false;
   view.zoom = Math.max(readableZoom, fittingZoom());
-  centerOn(mostUrgent ?? { ...content, width: 0, height: 0 });
+  centerOn(mostUrgent ? partToShow(mostUrgent) : { ...content, width: 0, height: 0 });
 }
 
 /**
  * setContent says what the map covers, and where its worst problem is. The view moves only if that problem is out of
  * sight, and the user has not chosen a view.
  * @param {Rectangle} all
- * @param {Rectangle} [urgent]
+ * @param {Target} [urgent]
  */
 export function setContent(all, urgent) {
   [content, mostUrgent] = [all, urgent];
-  if (urgent && !movedByUser && !isVisible(urgent)) showStart();
+  if (urgent && !movedByUser && !isVisible(partToShow(urgent))) showStart();
 }
 
 /**
- * reveal pans to an area if it is out of sight, or too small to read.
- * @param {Rectangle} area
+ * reveal pans to a box or an edge if it is out of sight, or too small to read.
+ * @param {Target} target
  */
-export function reveal(area) {
+export function reveal(target) {
+  const area = partToShow(target);
   if (isVisible(area) && view.zoom >= readableZoom) return;
   movedByUser = true;
   view.zoom = Math.max(view.zoom, readableZoom);

@@ -85,7 +85,7 @@ blog/posts (HTTPRoute)   blog/api:80       no endpoint    4 requests
   last seen 1m30s ago; the Service has no ready endpoint; check the Service's
   selector and the readiness of its pods
 shop/cart                shop/wbe          unknown name   6 lookups
-  there is no such Service; did you mean shop/web?
+  there is no Service shop/wbe; did you mean shop/web?
 shop/site (Ingress)      shop/web:80       refused        3 requests
   the backend refuses connections; check that the pods listen at the Service's
   targetPort
