@@ -121,7 +121,7 @@ func faults(c Cluster) []fault {
 		repair:  replace("gateway/boutique-edge", "/spec/addresses/0/value", `"`+gatewayAddress+`"`),
 		symptom: symptom{outside, mobileURL, noAnswer},
 		object:  "shop/boutique-edge",
-		words:   []string{"no address|waits for an address"},
+		words:   []string{"no address", `192\.0\.2\.50`},
 	}}
 }
 

@@ -180,6 +180,15 @@ func TestAConnectionOutlivesItsPodAndIsForgottenLater(t *testing.T) {
 	})
 }
 
+func TestAPodIsUnknownOnlyUntilTheAPIHasItsAddress(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.flows = []flows.Flow{flow("10.1.0.9", "default/web", 80)}
+		s.expect("", "other pods > Service web passes")
+		s.pod("cart-c", "Deployment cart", "10.1.0.9")
+		s.expect("", "Deployment cart > Service web passes")
+	})
+}
+
 func TestOnlyAWatchSeesARefusedConnection(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.broken(model.PortClosed, "Service", "web", "spec.ports[0].targetPort")

@@ -233,7 +233,8 @@ func (r *recorder) mergeLinks(counter *linkCounter, now time.Time) {
 
 	newestFirst := slices.SortedFunc(maps.Values(r.links), func(a, b *link) int { return b.seenAt.Compare(a.seenAt) })
 	for _, old := range newestFirst {
-		expired := now.Sub(old.seenAt) >= linkTTL
+		// A new pod may connect before the API has its IP. Its connections belong to its workload by now.
+		expired := now.Sub(old.seenAt) >= linkTTL || (old.from.Kind == kindUnknown && !old.hasFailures())
 		if counter.currentLinks[old.linkKey] == nil && !expired && len(counter.currentLinks) < MaxLinks {
 			old.connectionCount = 0
 			old.deniedPackets = 0

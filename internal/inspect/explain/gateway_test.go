@@ -2,10 +2,13 @@ package explain_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
 	"minato/internal/inspect/explain/trace"
+	"minato/internal/model"
 )
 
 func TestTheCertificateOfAListener(t *testing.T) {
@@ -25,5 +28,23 @@ func TestTheCertificateOfAListener(t *testing.T) {
 			(r.Fault == explain.FaultCertificate) == valid {
 			t.Errorf("%s: %+v, %v", host, r, err)
 		}
+	}
+}
+
+func TestAGatewayWithoutAnAddressIsBrokenAlsoThroughTheAPI(t *testing.T) {
+	w := world(t, fmt.Appendf(slices.Clone(common), `---
+{%s, kind: GatewayClass, metadata: {name: minato}, spec: {controllerName: minato.io/gateway}}
+---
+{%[1]s, kind: Gateway, metadata: {name: edge},
+  spec: {gatewayClassName: minato, listeners: [{name: l, port: 5432, protocol: TCP}]},
+  status: {conditions: [{type: Accepted, status: "True"}, {type: Programmed, status: "False", reason: AddressNotUsable}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: LoadBalancer, ports: [{port: 5432}]}}
+`, "apiVersion: gateway.networking.k8s.io/v1", model.GatewayService(model.ObjectName{Name: "edge"}).Name))
+	w.APIOnly = true
+
+	findings := slices.DeleteFunc(check.Run(w, "").Findings, func(f check.Entry) bool { return f.Kind != "Gateway" })
+	if len(findings) == 0 || findings[0].Code != model.AddressMissing || findings[0].Severity != check.Broken {
+		t.Errorf("%+v", findings)
 	}
 }

@@ -61,17 +61,22 @@ func (c gatewayCheck) checkGateway(g *model.Gateway) {
 		return
 	}
 
-	if why, advice, certain := diagnostics.DiagnoseGatewayStatus(g); why != "" {
+	// If minato's Gateway has a Service without an address, its status says only that, and the Service says why.
+	noAddress, addressAdvice := diagnostics.DiagnoseMissingAddress(g)
+	lacksAddress := noAddress != "" && len(g.Ports) > 0
+	serviceKnowsWhy := lacksAddress && diagnostics.IsManaged(g) && diagnostics.ProxyService(g) != nil
+
+	if why, advice, certain := diagnostics.DiagnoseGatewayStatus(g); certain || (why != "" && !serviceKnowsWhy) {
 		c.addFinding(model.ClassUnserved, brokenOrDoubtful(certain), g.Ref.Kind, g.Ref.ObjectName,
 			"spec.gatewayClassName", why,
 			advice...)
 		if certain {
 			return
 		}
-	} else if why, advice := diagnostics.DiagnoseMissingAddress(g); why != "" && len(g.Ports) > 0 {
+	} else if lacksAddress {
 		c.addFinding(model.AddressMissing, brokenOrDoubtful(diagnostics.IsManaged(g)), g.Ref.Kind,
 			g.Ref.ObjectName, "spec.addresses",
-			"it has no address: "+why, advice...)
+			"it has no address: "+noAddress, addressAdvice...)
 	}
 
 	if g.Parameters != nil {
