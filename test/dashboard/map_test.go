@@ -130,7 +130,7 @@ func TestTheMapOfFlows(t *testing.T) {
 		p.has(".box strong", "db")
 	})
 	step("a failure has a sign and a name besides its color", func(t *testing.T, p page) {
-		p.is(".box[data-outcome=fails] :is(strong, i), #labels [data-outcome=fails] text", "typo | ✕ | ✕ 1 open")
+		p.is(".box[data-outcome=fails] :is(strong, i), #labels [data-outcome=fails] text", "typo | ✕ | ✕")
 		const want = "button StatefulSet shop/cart to Service shop/typo, 80/tcp, seen, fails: it has no endpoint"
 		if said := p.Names(t, "button"); !slices.Contains(said, want) {
 			t.Errorf("no %q in %q", want, said)

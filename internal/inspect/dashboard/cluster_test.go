@@ -48,6 +48,25 @@ func agent(failure string, heartbeats ...report.Heartbeat) podapi.Process {
 	}
 }
 
+// clusterState returns the first state of a cluster with these objects. The kubeconfig leads to minato's pods.
+func clusterState(t *testing.T, kubeconfig string, objects []runtime.Object) dashboard.State {
+	t.Helper()
+	minato, err := installed.Open(kubeconfig, "", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer minato.Close()
+	minato.Timeout *= 20
+
+	api := fake.NewSimpleClientset(objects...)
+	config, err := dashboard.NewClusterConfig(t.Context(),
+		dashboard.Cluster{Mirror: mirror.NewFromClients(t.Context(), api, api), Installed: minato, FallbackNamespace: "default"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return ask[dashboard.State](t, dashboard.Handler(config), "/state")
+}
+
 func TestANodeWithoutHeartbeatsIsAProblemAndIsNotAskedAgain(t *testing.T) {
 	pods := podapi.New(t, http.NotFoundHandler())
 	objects := []runtime.Object{&corev1.Service{Spec: corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone},
@@ -59,22 +78,7 @@ func TestANodeWithoutHeartbeatsIsAProblemAndIsNotAskedAgain(t *testing.T) {
 		objects = append(objects, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}, Status: ready})
 	}
 
-	minato, err := installed.Open(pods.Kubeconfig, "", "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer minato.Close()
-	minato.Timeout *= 20
-
-	api := fake.NewSimpleClientset(objects...)
-	config, err := dashboard.NewClusterConfig(t.Context(),
-		dashboard.Cluster{Mirror: mirror.NewFromClients(t.Context(), api, api), Installed: minato})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	// The status is read before the flows.
-	state := ask[dashboard.State](t, dashboard.Handler(config), "/state")
+	state := clusterState(t, pods.Kubeconfig, objects) // it reads the status before the flows
 	if len(state.Problems) == 0 || state.Problems[0].Subject != "Node node2" {
 		t.Errorf("problems: %+v", state.Problems)
 	}
@@ -114,20 +118,7 @@ func TestTheAgentsAreAskedWhereMinatoIsInstalled(t *testing.T) {
 			if c.denied {
 				pods.Deny("pods/exec minato-system")
 			}
-			minato, err := installed.Open(pods.Kubeconfig, "", "")
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer minato.Close()
-			minato.Timeout *= 20
-			api := fake.NewSimpleClientset(objects...)
-			config, err := dashboard.NewClusterConfig(t.Context(),
-				dashboard.Cluster{Mirror: mirror.NewFromClients(t.Context(), api, api), Installed: minato,
-					FallbackNamespace: "default"})
-			if err != nil {
-				t.Fatal(err)
-			}
-			state := ask[dashboard.State](t, dashboard.Handler(config), "/state")
+			state := clusterState(t, pods.Kubeconfig, objects)
 			var got []string
 			for _, n := range state.Nodes {
 				for _, c := range n.Components {

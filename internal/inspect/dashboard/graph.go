@@ -35,6 +35,9 @@ type inputs struct {
 	findings findings
 	traffic  traffic
 	activity activity
+
+	nodes             []Node
+	clusterComponents []Component
 }
 
 func newGraph(s *model.Snapshot, in inputs, f filter) *graph {
@@ -47,6 +50,7 @@ func newGraph(s *model.Snapshot, in inputs, f filter) *graph {
 		problems:     map[string]*Problem{},
 		standInBoxes: map[model.ObjectRef]*Box{},
 	}
+	g.addNodeProblems(in.nodes, in.clusterComponents)
 	g.addObjects(mergeCallerWorkloads(in.findings.calls, in.traffic.workloads, in.activity.workloads))
 
 	g.addTraffic(in.traffic)
@@ -61,6 +65,8 @@ func newGraph(s *model.Snapshot, in inputs, f filter) *graph {
 	for _, c := range in.findings.calls {
 		g.addCall(c)
 	}
+
+	g.settleVerdicts()
 	return g
 }
 

@@ -241,7 +241,8 @@ func (l requestLink) problem() Problem {
 
 func (l requestLink) describeFailures() string {
 	attempts, failures := l.totalsOfRun()
-	return fmt.Sprintf("%d of the last %s failed", failures, plural.Count(max(attempts, failures), "request"))
+	requests := plural.Count(max(attempts, failures), "request")
+	return fmt.Sprintf("%d of the last %s failed%s", failures, requests, l.describeLull())
 }
 
 // addFailedName adds an Edge from a workload to a Service that it asks for, but that does not exist.
@@ -270,7 +271,7 @@ func (g *graph) addFailedName(l nameLink) {
 	from := g.boxRepresenting(l.from)
 	to := g.boxRepresenting(serviceRef(l.service))
 	_, failures := l.totalsOfRun()
-	g.blame(from, to, &e, p, plural.Count(failures, "lookup")+" failed in the last minute")
+	g.blame(from, to, &e, p, plural.Count(failures, "lookup")+" failed in the last minute"+l.describeLull())
 	g.addEdge(from, to, "", e)
 
 	to.markMissing()

@@ -2,6 +2,7 @@ package dashboard
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -129,6 +130,15 @@ func mostFrequent(counts map[model.ResponseCause]int) (most model.ResponseCause)
 		}
 	}
 	return most
+}
+
+// describeLull says for how long nothing has failed, if that is long enough to suggest a repair.
+func (h history) describeLull() string {
+	lull := h.samples[len(h.samples)-1].at.Sub(h.lastFailure)
+	if h.lastFailure.IsZero() || lull < minFailureSpan {
+		return ""
+	}
+	return fmt.Sprintf("; none for %.0f s", lull.Seconds())
 }
 
 // since returns the time of the first failure in Unix seconds, or 0 if the run has ended.

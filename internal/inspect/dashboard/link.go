@@ -161,7 +161,9 @@ func (l link) problem() Problem {
 func (l link) describeFailures() string {
 	attempts, failures := l.totalsOfRun()
 	if l.deniedPackets > 0 {
-		return plural.Count(failures, "packet") + " denied in the last minute"
+		return plural.Count(failures, "packet") + " denied in the last minute" + l.describeLull()
 	}
-	return fmt.Sprintf("%d of the last %s got no answer", failures, plural.Count(max(attempts, failures), "connection"))
+
+	connections := plural.Count(max(attempts, failures), "connection")
+	return fmt.Sprintf("%d of the last %s got no answer%s", failures, connections, l.describeLull())
 }

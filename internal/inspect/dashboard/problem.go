@@ -133,6 +133,12 @@ func (g *graph) reportFinding(at *Box, f Finding) *Problem {
 	if f.code == model.BackendNotReady {
 		return nil
 	}
+	if node := g.findLostNode(f); node != nil {
+		if !slices.ContainsFunc(node.effects, func(e effect) bool { return e.client == at }) {
+			node.addEffect(at, "it has no endpoint left")
+		}
+		return node
+	}
 
 	p := Problem{
 		ID:      fmt.Sprintf("%s %s %s %d", f.object, f.code, f.fieldPath, f.ordinal),
@@ -152,6 +158,24 @@ func (g *graph) reportFinding(at *Box, f Finding) *Problem {
 	}
 	return g.report(at, p)
 }
+
+// findLostNode returns the problem of a node if a finding only says that a Service has no endpoints on other nodes.
+func (g *graph) findLostNode(f Finding) (node *Problem) {
+	s := g.snapshot.Service(f.object.ObjectName)
+	if f.code != model.NoEndpoints || f.object.Kind != "Service" || s == nil {
+		return nil
+	}
+
+	for b := range s.AllBackends() {
+		node = g.problems[nodeProblemID(b.NodeName)]
+		if node == nil {
+			return nil
+		}
+	}
+	return node
+}
+
+func nodeProblemID(node string) string { return "Node " + node }
 
 // reportFindings adds the findings about the object of a Box, and returns the worst verdict.
 func (g *graph) reportFindings(at *Box, h Health) Verdict {
@@ -173,7 +197,7 @@ func (g *graph) addNodeProblems(nodes []Node, clusterComponents []Component) {
 
 		// The components of this node fail because it does, so they are left out.
 		p := Problem{
-			ID:      "Node " + n.Name,
+			ID:      nodeProblemID(n.Name),
 			Outcome: Fails,
 			Subject: "Node " + n.Name,
 			Cause:   "the node is not ready",
@@ -238,7 +262,7 @@ func (g *graph) settleVerdicts() {
 }
 
 func (g *graph) isListed(p *Problem) bool {
-	isClusterWide := len(p.namespaces) == 0
+	isClusterWide := len(p.namespaces) == 0 || p.rank == rankNode
 	return g.filter.namespace == "" || p.namespaces[g.filter.namespace] || isClusterWide
 }
 

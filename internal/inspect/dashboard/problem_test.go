@@ -192,7 +192,10 @@ func TestAProblemOutlastsAMissedReport(t *testing.T) {
 		}
 
 		s.reports = observed.Reports{Unwatched: []string{"node1: no answer"}}
-		s.expectProblems("", problem)
+		s.look("")
+		if effect := s.expectProblems("", problem).Problems[0].Effects[0]; !strings.HasSuffix(effect, "; none for 10 s") {
+			t.Errorf("effect: %s", effect)
+		}
 	})
 }
 
@@ -364,6 +367,33 @@ func TestProblemsAreListedWorstFirstAndByNamespace(t *testing.T) {
 	})
 }
 
+func TestAServiceThatHasLostItsNodeIsAnEffectOfThat(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.service(name("db"), "10.1.0.8", func(db *model.Service) { db.Slices[0].Backends[0].Ready = false })
+		s.broken(model.NoEndpoints, "Service", "db", "spec.selector")
+		s.flows = []flows.Flow{flow("10.1.0.1", "default/db", 80)}
+		s.silent = []string{"node1"}
+
+		const node = "fails Node node1: the node is down or cut off: its heartbeats have stopped"
+		if effects := s.expectProblems("", node).Problems[0].Effects; len(effects) != 1 || !strings.Contains(effects[0], "db") {
+			t.Errorf("effects: %q", effects)
+		}
+		s.expect("", "Deployment cart > Service db fails")
+		s.expectProblems("in=other", node)
+	})
+}
+
+func TestADeniedQueryPointsAtTheDNSService(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.service(model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}, "", func(dns *model.Service) {
+			dns.Ports[0].Port = 53
+			dns.Frontends = []model.Frontend{{Addr: netip.MustParseAddrPort("10.96.0.10:53"), Protocol: model.TCP}}
+		})
+		s.flows = []flows.Flow{denial("10.1.0.1", "10.96.0.10:53")}
+		s.expect("", "Deployment cart > Service kube-system/kube-dns doubtful")
+	})
+}
+
 func TestTheRateCountsEachConnectionOnce(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.flows = []flows.Flow{flow("10.1.0.1", "default/web", 80)}
@@ -408,7 +438,7 @@ func TestThePageSaysWhatItDoesNotWatch(t *testing.T) {
 			Watched: []string{"the configuration of 2 Services, with their routes and pods", "the state of 1 node",
 				"connections to Services", "lookups of missing Services"},
 			Unwatched: []string{"requests through minato's Ingresses and Gateways: no proxy of minato reports them",
-				"pod a/b: it is too old"},
+				"refused connections, and those to headless Services", "pod a/b: it is too old"},
 			Counted: []string{},
 		}
 		if diff := cmp.Diff(want, got); diff != "" {

@@ -147,9 +147,9 @@ func (s *server) buildState(f filter) State {
 	s.addNodes(&out, snapshot)
 	s.describeCoverage(&out, in, f)
 
+	in.nodes = out.Nodes
+	in.clusterComponents = out.ClusterComponents
 	g := newGraph(snapshot, in, f)
-	g.addNodeProblems(out.Nodes, out.ClusterComponents)
-	g.settleVerdicts()
 	s.onsets.fillIn(g.problems, s.attendance.watchingSince())
 	g.listProblems(&out)
 	markServices(&out)

@@ -276,7 +276,7 @@ type linkCounter struct {
 	listedAt          int64 // Unix seconds
 	openHandshakes    map[connectionKey]bool
 	missedConnections bool
-	backendPorts      flows.ServicePorts // nil until the first denial
+	servicePorts      flows.ServicePorts // nil until the first denial
 }
 
 // countFlow adds a connection to the counters of its link, and creates the link if there is room.
@@ -379,11 +379,11 @@ func (c *linkCounter) noteHandshake(key connectionKey) (unanswered, isNew bool) 
 // is looked up by its backend.
 func (c *linkCounter) denialTarget(f flows.Flow) linkKey {
 	index := c.clients()
-	if c.backendPorts == nil {
-		c.backendPorts = flows.NewBackendPorts(index.snapshot)
+	if c.servicePorts == nil {
+		c.servicePorts = flows.NewServicePorts(index.snapshot, model.ServiceName{})
 	}
 
-	if port, ok := c.backendPorts.Lookup(f); ok {
+	if port, ok := c.servicePorts.Lookup(f); ok {
 		return linkKey{to: serviceRef(port.Service), port: port.Port, protocol: f.Protocol}
 	}
 

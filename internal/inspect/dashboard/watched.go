@@ -52,8 +52,8 @@ func (s *server) describeCoverage(out *State, in inputs, f filter) {
 	if reason := in.traffic.incompleteReason; reason != "" {
 		c.Unwatched = append(c.Unwatched, "some connections: "+reason)
 	}
-	if in.traffic.hasListedFlows && s.isRemote() {
-		c.Unwatched = append(c.Unwatched, "connections that a pod refuses: the agents do not see them")
+	if in.traffic.hasListedFlows {
+		c.Unwatched = append(c.Unwatched, "refused connections, and those to headless Services")
 	}
 
 	c.Unwatched = append(c.Unwatched, plural.Truncate(in.activity.unwatched, maxFindings)...)

@@ -75,15 +75,6 @@ type ServicePort struct {
 	Port    uint16
 }
 
-// NewBackendPorts indexes the backends of all Services.
-func NewBackendPorts(s *model.Snapshot) ServicePorts {
-	ports := ServicePorts{}
-	for svc := range s.Services() {
-		ports.addBackends(svc)
-	}
-	return ports
-}
-
 // NewServicePorts indexes the backends and frontends of all Services, or just of the Service named by only if that is
 // set.
 func NewServicePorts(s *model.Snapshot, only model.ServiceName) ServicePorts {

@@ -94,7 +94,10 @@ function drawChoice({ problems }) {
 
   // explain knows the configuration, but not the traffic. So a connection that it finds delivered may still fail.
   const problem = answer?.verdict === "delivered" && problems.find(p => p.id === item?.problem);
-  note("seen", problem ? `The path below is open, but ${problem.cause}.` : "");
+  const reached = answer?.backendService && "Service " + answer.backendService;
+  const missesArrow = reached && item?.box.startsWith("Service ") && item.box !== reached;
+  if (missesArrow) note("seen", `This example goes to ${reached}. Other requests, as with a header, go to ${item?.box}.`);
+  else note("seen", problem ? `The path below is open, but ${problem.cause}.` : "");
 
   const canFocus = item && item.box !== focus;
   $("focus").hidden = !canFocus;
@@ -314,7 +317,7 @@ $("question").addEventListener("submit", event => {
 
 addEventListener("keydown", event => {
   if (event.key !== "Escape") return;
-  if (focus && !chosen.key) setFocus("");
+  if (focus) setFocus("");
   clear();
 });
 

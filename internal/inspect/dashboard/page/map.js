@@ -29,6 +29,7 @@ const edgeKey = e => `edge/${e.from}>${e.to}`;
 let drawn;
 let layout = new Layout(1);
 let subject = "";
+let arrangedBoxes = 0; // at the last arrangement
 /** @type {Map<string, Item>} */
 let items = new Map();
 /** @type {string | undefined} */
@@ -51,7 +52,8 @@ export function keyOfProblem(p) {
 }
 
 /**
- * drawMap draws a state. The boxes are arranged anew only for another filter, and when the first readings are complete.
+ * drawMap draws a state. The boxes are arranged anew only for another filter, when the first readings are complete,
+ * and when their number has more than doubled.
  * @param {State} state
  * @param {{text: string, focus: string}} filter
  * @param {string | undefined} chosen
@@ -66,13 +68,14 @@ export function drawMap(state, filter, chosen) {
   describe(state.map, filter.text || filter.focus);
   $("legend-observed").hidden = !state.map.edges.some(e => e.observed);
   $("sheet").toggleAttribute("data-loading", !!state.coverage.loading);
-  if (isNew) rearrange();
+  if (isNew || state.map.boxes.length > 2 * arrangedBoxes + 2) rearrange();
   else paint(state);
 }
 
 /** rearrange arranges all boxes anew. */
 function rearrange() {
   layout = new Layout(Math.max(0.8, $("sheet").clientWidth / $("sheet").clientHeight || 1.3));
+  arrangedBoxes = drawn?.map.boxes.length ?? 0;
   if (drawn) paint(drawn);
   showStart();
 }
@@ -285,7 +288,8 @@ function edgeLabel(route, used) {
   // The room does not depend on the rate, so that labels stay in their places.
   const { x, y, crowded } = placeLabel(route, edge.outcome === "passes" ? 50 : 66, used);
   const rate = edge.perMinute ? `${compact.format(edge.perMinute)}/min` : edge.connections && `${edge.connections} open`;
-  const text = [signs[edge.outcome], rate].filter(Boolean).join(" ");
+  const hidesRate = edge.outcome !== "passes" && edge.unit === "connections"; // most failed ones cannot be counted
+  const text = [signs[edge.outcome], !hidesRate && rate].filter(Boolean).join(" ");
   const width = text ? 6.2 * text.length + 9 : 0;
   return shape("g", { "class": crowded ? "crowded" : undefined, "data-of": edgeKey(edge), "data-outcome": edge.outcome },
     shape("rect", { x: x - width / 2, y: y - 8, width, height: 16, rx: 8 }), shape("text", { x, y }, text));
