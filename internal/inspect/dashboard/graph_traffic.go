@@ -271,7 +271,7 @@ func (g *graph) addFailedName(l nameLink) {
 	from := g.boxRepresenting(l.from)
 	to := g.boxRepresenting(serviceRef(l.service))
 	_, failures := l.totalsOfRun()
-	g.blame(from, to, &e, p, plural.Count(failures, "lookup")+" failed in the last minute"+l.describeLull())
+	g.blame(from, to, &e, p, plural.Count(failures, "recent lookup")+" failed"+l.describeLull())
 	g.addEdge(from, to, "", e)
 
 	to.markMissing()

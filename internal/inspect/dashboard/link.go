@@ -161,7 +161,7 @@ func (l link) problem() Problem {
 func (l link) describeFailures() string {
 	attempts, failures := l.totalsOfRun()
 	if l.deniedPackets > 0 {
-		return plural.Count(failures, "packet") + " denied in the last minute" + l.describeLull()
+		return plural.Count(failures, "recent packet") + " denied" + l.describeLull()
 	}
 
 	connections := plural.Count(max(attempts, failures), "connection")

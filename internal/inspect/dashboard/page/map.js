@@ -285,12 +285,13 @@ function edgeLabel(route, used) {
   const { edge } = route;
   if (!edge.observed && edge.outcome === "passes") return undefined;
 
-  // The room does not depend on the rate, so that labels stay in their places.
-  const { x, y, crowded } = placeLabel(route, edge.outcome === "passes" ? 50 : 66, used);
   const rate = edge.perMinute ? `${compact.format(edge.perMinute)}/min` : edge.connections && `${edge.connections} open`;
   const hidesRate = edge.outcome !== "passes" && edge.unit === "connections"; // most failed ones cannot be counted
   const text = [signs[edge.outcome], !hidesRate && rate].filter(Boolean).join(" ");
   const width = text ? 6.2 * text.length + 9 : 0;
+
+  // The room does not depend on the rate, so that labels stay in their places.
+  const { x, y, crowded } = placeLabel(route, edge.outcome === "passes" ? 50 : hidesRate ? 18 : 66, used);
   return shape("g", { "class": crowded ? "crowded" : undefined, "data-of": edgeKey(edge), "data-outcome": edge.outcome },
     shape("rect", { x: x - width / 2, y: y - 8, width, height: 16, rx: 8 }), shape("text", { x, y }, text));
 }

@@ -144,6 +144,8 @@ function curvedRoute(edge, lanes) {
   const onStraights = [];
   /** @type {Point[]} */
   const onBends = [];
+  /** @type {Point[]} */
+  let nearTip = [];
 
   lanes.slice(1).forEach((lane, i) => {
     const from = { x: lanes[i].x2, y: lanes[i].y };
@@ -151,6 +153,7 @@ function curvedRoute(edge, lanes) {
     const bendX = first.x1 === last.x1 ? from.x + grid.gapX * 0.6 : (from.x + to.x) / 2;
     d += ` C${bendX} ${from.y} ${bendX} ${to.y} ${to.x} ${to.y}`;
     onBends.unshift(...[0.5, 0.62, 0.38, 0.72, 0.28].map(t => pointOnBend(from, to, bendX, t)));
+    nearTip = [0.85, 0.75, 0.65].map(t => pointOnBend(from, to, bendX, t));
 
     if (lane !== last) {
       d += ` H${lane.x2}`;
@@ -158,7 +161,9 @@ function curvedRoute(edge, lanes) {
     }
   });
 
-  return { edge, d, head: arrowhead(last.x1, last.y, heading), spots: [...onStraights, ...onBends] };
+  // The sign of a problem goes beside the box that it is about.
+  const atTip = edge.outcome === "passes" ? [] : nearTip;
+  return { edge, d, head: arrowhead(last.x1, last.y, heading), spots: [...atTip, ...onStraights, ...onBends] };
 }
 
 /**
