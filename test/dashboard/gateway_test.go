@@ -63,7 +63,7 @@ func TestAGatewayIsExplainedAndShown(t *testing.T) {
 		p.Key(t, "Escape")
 		p.way()
 		p.show("lists")
-		p.is("#problems .subject", "HTTPRoute default/stray")
+		p.is("#problems [data-outcome=fails] .subject", "HTTPRoute default/stray")
 		p.press("ingress/HTTPRoute/default/shop/0")
 		p.has(`#way [data-role=Gateway]`, "default/edge")
 		p.has(`#way [data-role=route]`, "HTTPRoute default/shop")
