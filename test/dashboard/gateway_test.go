@@ -44,7 +44,7 @@ func TestAGatewayIsExplainedAndShown(t *testing.T) {
 			{"httproute/shop --from lan --probe", 0, "302"},
 			{"gateway/edge=http://shop.example.com/new --from lan --probe", 3, "no rule for host shop.example.com"},
 			{"gateway/edge=http://stray.example.com --from lan", 3, "HTTPRoute default/stray: no listener fits"},
-			{"--all", 3, "1 Gateway and 2 routes in namespace default: 1 broken, 0 doubtful"},
+			{"--all", 3, "1 Gateway and 2 routes in namespace default: 1 broken, 0 warnings"},
 		} {
 			world.Eventually(t, time.Minute, func() error {
 				r := w.OnLAN(slices.Concat([]string{w.Minato, "explain"}, strings.Fields(c.args), target)...)

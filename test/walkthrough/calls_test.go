@@ -60,7 +60,7 @@ func TestAllFindsTheSettingWhoseCallFails(t *testing.T) {
 	}
 	for _, flags := range []string{"", " --kubeconfig " + w.Kubeconfig()} {
 		r := w.Shell("/", "minato explain -A --calls"+flags)
-		for _, want := range []string{"0 broken, 1 doubtful", "SHORT_ADDR in ConfigMap cart names wiki:80: Service wiki " +
+		for _, want := range []string{"0 broken, 1 warning", "SHORT_ADDR in ConfigMap cart names wiki:80: Service wiki " +
 			"exists in namespace default, not in shop", "wiki.default:80 (WIKI_ADDR): delivered",
 			"CiliumNetworkPolicy default/closed has no effect", "IngressRoute default/wiki has no effect"} {
 			if r.Err != nil || !strings.Contains(r.Stdout, want) {

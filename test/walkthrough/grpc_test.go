@@ -51,7 +51,7 @@ func TestAnInternalGatewayBalancesGRPCCalls(t *testing.T) {
 		}
 		wantText(t, explain("-n", "frontend", url), "delivered: the Gateway forwards to ", "(GRPCRoute shop/orders")
 		wantText(t, explain("grpcroute/shop/orders", "--from", "lan"), "is a ClusterIP", "block-external-access")
-		wantText(t, explain("--all", "-n", "shop"), "0 broken, 0 doubtful")
+		wantText(t, explain("--all", "-n", "shop"), "0 broken, 0 warnings")
 	}
 
 	target := w.Kubectl(t, "-n", "shop", "get", "service", "-l", "gateway.networking.k8s.io/gateway-name=grpc", "-o",
@@ -69,7 +69,7 @@ func TestAnInternalGatewayBalancesGRPCCalls(t *testing.T) {
 		w.Kubectl(t, "apply", "-f", grpcguide.File(t, policies[1]))
 		expect(grpcguide.Balanced, codes.OK)
 	}
-	wantText(t, mustVerb(t, w, "explain", "--all", "-A"), "0 broken, 0 doubtful")
+	wantText(t, mustVerb(t, w, "explain", "--all", "-A"), "0 broken, 0 warnings")
 }
 
 func TestGRPCChannelsSurviveTheDeathOfAnUninvolvedNode(t *testing.T) {

@@ -91,7 +91,7 @@ func TestExplainFindsOutagesOfPoliciesAndItsFixesAreNarrow(t *testing.T) {
 		s.awaitAnswer(t, "--all", "[PolicyBlocksWebhook]")
 		s.awaitAnswer(t, "svc/web --from apiserver", "no rule allows the address of the API server")
 		s.applyFix(t, "svc/web --from apiserver")
-		s.awaitAnswer(t, "--all", "0 broken, 0 doubtful")
+		s.awaitAnswer(t, "--all", "0 broken, 0 warnings")
 		wantText(t, s.Verb("kubectl", "create", "quota", "q").Output(), "HTTP response to HTTPS client") // it has arrived
 		s.Kubectl(t, "delete", "validatingwebhookconfiguration", "hook")
 	})
@@ -108,7 +108,7 @@ func TestExplainFindsOutagesOfPoliciesAndItsFixesAreNarrow(t *testing.T) {
 		s.Kubectl(t, "patch", "service/db", "-p", `{"spec": {"externalTrafficPolicy": "Local"}}`)
 		world.Eventually(t, netTime, func() error { return s.OnLAN("curl", "-fsS", "-m", "1", at).Err })
 		s.reaches(t, at, false)
-		s.awaitAnswer(t, "--all", "0 broken, 0 doubtful")
+		s.awaitAnswer(t, "--all", "0 broken, 0 warnings")
 	})
 	t.Run("an allowlist", func(t *testing.T) {
 		s.Kubectl(t, "annotate", "ingress/web", "nginx.ingress.kubernetes.io/whitelist-source-range=192.0.2.0/24")

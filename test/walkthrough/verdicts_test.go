@@ -70,10 +70,10 @@ func TestExplainAgreesWithTheClient(t *testing.T) {
 
 	r := w.Shell("/", "minato explain --all")
 	var found []string
-	for _, m := range regexp.MustCompile(`(?m)^(broken|doubtful) +Service default/(\w+)`).FindAllStringSubmatch(r.Stdout, -1) {
+	for _, m := range regexp.MustCompile(`(?m)^(broken|warning) +Service default/(\w+)`).FindAllStringSubmatch(r.Stdout, -1) {
 		found = append(found, m[1]+" "+m[2])
 	}
-	if want := "broken misplaced, broken half, broken local, broken wrong, doubtful far"; r.Code() != 3 ||
+	if want := "broken misplaced, broken half, broken local, broken wrong, warning far"; r.Code() != 3 ||
 		strings.Join(found, ", ") != want {
 		t.Errorf("want %s and exit code 3, got %d:\n%s", want, r.Code(), r.Output())
 	}

@@ -46,8 +46,8 @@ func explainCommand(o *Options) *cobra.Command {
 			"With -f or -k, it reads manifests or a repository (kustomize, Flux, Argo CD), and needs no cluster.\n" +
 			"Exit code 0: delivered; 3: refused; 4: dropped; 5: no such name.\n" +
 			"With --strict, exit code 6: the answer is not certain.\n" +
-			"With --all, there is no DEST. Exit code 0: nothing found; 3: something is broken; 6: a\n" +
-			"finding is doubtful (a warning). Findings about the calls of workloads count only with --strict.",
+			"With --all, there is no DEST. Exit code 0: nothing found; 3: something is broken; 6: there\n" +
+			"are warnings. Advisory findings, such as those about the calls of workloads, count only with --strict.",
 		Example: "  minato explain nginx:80 --from pod/default/debugger\n  minato explain 172.30.0.11:30080 --from lan\n" +
 			"  minato explain https://shop.example.com/cart --from lan\n" +
 			"  minato explain web.shop:80 --from deploy/cart -n shop --context production\n  minato explain --all -A\n" +
@@ -92,7 +92,7 @@ func explainCommand(o *Options) *cobra.Command {
 	c.Flags().BoolVar(&e.listCalls, "calls", false,
 		"also list the calls of all workloads, with their verdicts; implies --all")
 	c.Flags().BoolVar(&e.strict, "strict", false,
-		"exit with code 6 if the answer is not certain or, with --all, if a call of a workload is doubtful")
+		"exit with code 6 if the answer is not certain or, with --all, also for advisory findings")
 	c.Flags().BoolVarP(&e.allNamespaces, "all-namespaces", "A", false, "check all namespaces; implies --all")
 	e.files.addFlags(c)
 	c.Flags().Var(ListValue(&e.ignoredFindings, check.ParseIgnoreRule), "ignore",
@@ -105,7 +105,7 @@ func explainCommand(o *Options) *cobra.Command {
 	c.Flags().StringVarP(&q.Namespace, "namespace", "n", "",
 		`namespace for names without one (default: the context's namespace, or "default")`)
 	e.probe.addFlags(c)
-	e.text.addVerboseFlag(c, "on a terminal, show every step in full, as in piped output")
+	e.text.addVerboseFlag(c, "on a terminal, show every step in full; with --all, list what was not checked")
 	o.AddTargetFlags(c, &e.target, "explain")
 	AddOutputFlag(c, &e.output, "text", "json", "yaml", outputSARIF, outputGitHub)
 	return c

@@ -57,7 +57,7 @@ func TestExplainAnswersFromManifests(t *testing.T) {
 		code              int
 		want              []string
 	}{
-		{"nothing is wrong", "--all", webManifests, 0, []string{"1 Service and 1 Ingress: 0 broken, 0 doubtful"}},
+		{"nothing is wrong", "--all", webManifests, 0, []string{"1 Service and 1 Ingress: 0 broken, 0 warnings"}},
 		{"a wrong label", "--all", change("selector: {app: web}", "selector: {app: wbe}"), 3, []string{
 			"1 broken", "stdin:17: Service default/web", "Deployment default/web, at stdin:10 (shop/templates/web.yaml)"}},
 		{"no similar label", "--all", change("selector: {app: web}", "selector: {a: b}"), 3, []string{"none is similar\n"}},
@@ -99,7 +99,7 @@ func TestExplainAnswersFromManifests(t *testing.T) {
 	} {
 		root := NewRoot(&Options{})
 		root.SetIn(strings.NewReader(c.stdin))
-		out, err := executeRoot(root, strings.Fields("explain -f - "+c.args)...)
+		out, err := executeRoot(root, strings.Fields("explain -v -f - "+c.args)...)
 		exit := &ExitError{}
 		if err != nil && !errors.As(err, &exit) {
 			exit.Code = ExitFailed

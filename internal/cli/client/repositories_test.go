@@ -77,7 +77,7 @@ func TestAFileOfGitCryptIsNoError(t *testing.T) {
 	if err := errors.Join(write("web.yaml", webManifests), write("secret.yaml", "\x00GITCRYPT\x00\xed")); err != nil {
 		t.Fatal(err)
 	}
-	if out := string(transcript([]string{"explain", "--all", "-f", "."})); strings.Contains(out, "error") ||
+	if out := string(transcript([]string{"explain", "--all", "-v", "-f", "."})); strings.Contains(out, "error") ||
 		!strings.Contains(out, "secret.yaml: git-crypt") {
 		t.Error(out)
 	}

@@ -116,7 +116,6 @@ var labelColors = map[string]Color{
 	"broken":    Red,
 	"error":     Red,
 	"warning":   Yellow,
-	"doubtful":  Yellow,
 }
 
 // colorLabel colors the label at the start of a line if it is in labelColors.

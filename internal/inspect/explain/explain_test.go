@@ -254,7 +254,7 @@ func command(t *testing.T, w explain.World, args []string) string {
 	if args[0] == "--all" {
 		var b strings.Builder
 		r := check.Run(w, strings.TrimPrefix(strings.Join(args[1:], " "), "-n "))
-		_ = printer.WriteReport(&b, r, layout.Layout{}) // a Builder takes everything
+		_ = printer.WriteReport(&b, r, layout.Layout{Verbose: true}) // a Builder takes everything
 		return fmt.Sprintf("%sexit %d\n", &b, r.ExitCode(false))
 	}
 	q := explain.Query{To: args[0]}

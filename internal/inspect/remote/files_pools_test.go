@@ -37,7 +37,7 @@ func TestManifestsUseTheirOwnPools(t *testing.T) {
 		if strings.Count(got, c.want) != 1 || !strings.Contains(got, "delivered") || strings.Contains(got, "other kinds") {
 			t.Errorf("%s: want %q once in\n%s", name, c.want, got)
 		}
-		if all := askFiles(t, c.manifests, explain.Query{}); !strings.Contains(all, "0 broken, 0 doubtful") {
+		if all := askFiles(t, c.manifests, explain.Query{}); !strings.Contains(all, "0 broken, 0 warnings") {
 			t.Errorf("%s:\n%s", name, all)
 		}
 	}

@@ -82,7 +82,7 @@ func runCommand(t *testing.T, client kube.API, args []string) string {
 	if q.To == "-A" || q.To == "--all" {
 		r := c.Check(map[string]string{"--all": q.Namespace}[q.To])
 		c.IgnoreAnnotated(t.Context(), &r, r.Namespace)
-		_ = printer.WriteReport(&out, r, layout.Layout{}) // a buffer takes everything
+		_ = printer.WriteReport(&out, r, layout.Layout{Verbose: true}) // a buffer takes everything
 		return fmt.Sprintf("%sexit %d\n", &out, r.ExitCode(false))
 	}
 	r, err := c.Explain(q)

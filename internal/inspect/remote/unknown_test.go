@@ -104,7 +104,7 @@ func TestAnAnswerIsCertainUnlessAnUnreadObjectCanChangeIt(t *testing.T) {
 			t.Errorf("%s: certain %t, exit code %d, and\n%s", c.name, r.Certain, r.ExitCode(false), &text)
 		}
 	}
-	if got := askFiles(t, shop+filled, explain.Query{}); !says(got, "0 broken, 0 doubtful", "a controller may fill it") {
+	if got := askFiles(t, shop+filled, explain.Query{}); !says(got, "0 broken, 0 warnings", "a controller may fill it") {
 		t.Errorf("--all with an empty slice:\n%s", got)
 	}
 }

@@ -32,7 +32,7 @@ func TestAVariableInAPolicyOfCiliumMayHaveAnyValue(t *testing.T) {
 			"endpointSelector: {}, ingress: [{"+rule+"}]")
 		got := askFiles(t, all, explain.Query{}) +
 			askFiles(t, all, explain.Query{To: "api:80", From: "deploy/cart", Namespace: "shop"})
-		if !says(got, "0 broken, 0 doubtful", "verdict   unknown", "!rejects") {
+		if !says(got, "0 broken, 0 warnings", "verdict   unknown", "!rejects") {
 			t.Errorf("%s:\n%s", rule, got)
 		}
 	}
@@ -126,7 +126,7 @@ func TestARouteOfTraefikIsCertainOnlyIfTraefikLoadsIt(t *testing.T) {
 	}
 	beside := networkPolicy("shop", "p", "podSelector: {matchLabels: {app: api}}, "+
 		"ingress: [{from: [{podSelector: {matchLabels: {app: traefik}}}]}]")
-	if got := askFiles(t, backend+plain+traefik(crd)+beside, explain.Query{}); !says(got, "0 broken, 0 doubtful") {
+	if got := askFiles(t, backend+plain+traefik(crd)+beside, explain.Query{}); !says(got, "0 broken, 0 warnings") {
 		t.Errorf("Traefik runs beside its backend:\n%s", got)
 	}
 }

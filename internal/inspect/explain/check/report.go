@@ -45,6 +45,9 @@ type Entry struct {
 	Setting string   `json:"setting,omitempty"`
 	Reason  string   `json:"reason"`
 	Advice  []string `json:"advice,omitempty"`
+	// IsAdvisory is true if the finding changes the exit code only with --strict. New checks set it, so that an upgrade
+	// does not fail a pipeline that has passed.
+	IsAdvisory bool `json:"advisory,omitempty"`
 
 	Cause model.ObjectRef `json:"-"` // the object at fault, such as a missing Service; may be zero
 	Call  *Call           `json:"-"` // set only for a finding about a Call
@@ -195,15 +198,19 @@ func (f Entry) isDuplicateOf(earlier Entry) bool {
 	return samePlace && sameKind && sameCall && (f.Field != "" || earlier.Reason == f.Reason)
 }
 
-// ExitCode returns the exit code of `minato explain --all`. A doubtful finding about a Call counts only if strict is
-// set, because the workload may never use the address that it is configured with.
+// ExitCode returns the exit code of `minato explain --all`. Advisory findings count only if strict is set. So do those
+// about a Call, because the workload may never use the address that it is configured with.
 func (r Report) ExitCode(strict bool) int {
+	counted := slices.DeleteFunc(slices.Clone(r.Findings), func(f Entry) bool {
+		return !strict && (f.IsAdvisory || f.Setting != "")
+	})
+
 	switch {
 	case len(r.Errors) > 0:
 		return 1
-	case r.Count(Broken) > 0:
+	case slices.ContainsFunc(counted, func(f Entry) bool { return f.Severity == Broken }):
 		return 3
-	case slices.ContainsFunc(r.Findings, func(f Entry) bool { return strict || f.Setting == "" }):
+	case len(counted) > 0:
 		return explain.ExitUncertain
 	}
 	return 0

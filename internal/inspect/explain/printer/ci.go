@@ -57,7 +57,9 @@ func WriteGitHub(w io.Writer, r check.Report) error {
 			dataEscaper.Replace(formatCIMessage(f)))
 	}
 
-	fmt.Fprintf(&b, "::notice title=minato::%s\n", dataEscaper.Replace(strings.Join(summaryAndUncheckedLines(r), "\n")))
+	r.NotChecked = summarizeUnchecked(r.NotChecked)
+	summary := strings.Join(summaryAndUncheckedLines(r), "\n")
+	fmt.Fprintf(&b, "::notice title=minato::%s\n", dataEscaper.Replace(summary))
 	_, err := io.WriteString(w, b.String())
 	return err
 }

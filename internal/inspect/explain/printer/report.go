@@ -12,9 +12,6 @@ import (
 	"minato/internal/text/plural"
 )
 
-// maxUncheckedLines limits the lines about what was not checked, unless the user asks for all.
-const maxUncheckedLines = 20
-
 // WriteReport prints the result of `minato explain --all`.
 func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 	p := newPrinter(l)
@@ -28,17 +25,12 @@ func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 	remarks := r.NotChecked
 	if !l.Verbose {
 		failures = plural.CollapseSimilar(failures)
-		remarks = plural.CollapseSimilar(remarks)
-		// Truncate only if that hides at least two lines, since "and N more" takes a line too.
-		if len(remarks) > maxUncheckedLines+1 {
-			remarks = append(remarks[:maxUncheckedLines],
-				fmt.Sprint("and ", len(remarks)-maxUncheckedLines, " more; -v lists them"))
-		}
+		remarks = summarizeUnchecked(remarks)
 	}
 
 	p.addLines("error", failures)
 	for _, f := range slices.Concat(r.Findings, r.Notes) {
-		p.Add(string(f.Severity), formatEntry(f))
+		p.Add(SeverityLabel(f.Severity), formatEntry(f))
 		if len(f.Roots) > 0 {
 			p.Add("  in", plural.List(f.Roots, 3))
 		}
@@ -60,6 +52,22 @@ func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 		p.Add(labelIfFirst(i, "calls"), formatCall(c))
 	}
 	return p.Flush(w)
+}
+
+// SeverityLabel returns the word for a severity in text for people.
+func SeverityLabel(s check.Severity) string {
+	if s == check.Doubtful {
+		return "warning"
+	}
+	return string(s)
+}
+
+// summarizeUnchecked reduces the things that were not checked to one line, so that they do not bury the findings.
+func summarizeUnchecked(remarks []string) []string {
+	if len(remarks) <= 1 {
+		return remarks
+	}
+	return []string{plural.Count(len(remarks), "thing") + "; -v lists them"}
 }
 
 func formatCall(c *check.Call) string {
@@ -93,8 +101,8 @@ func summaryLines(r check.Report) []string {
 	}
 
 	otherCounts += model.PrefixIfNotEmpty(" in namespace ", r.Namespace)
-	lines := []string{fmt.Sprintf("%s%s: %d broken, %d doubtful", plural.Count(r.Services, "Service"), otherCounts,
-		r.Count(check.Broken), r.Count(check.Doubtful))}
+	lines := []string{fmt.Sprintf("%s%s: %d broken, %s", plural.Count(r.Services, "Service"), otherCounts,
+		r.Count(check.Broken), plural.Count(r.Count(check.Doubtful), "warning"))}
 	if len(r.Errors) > 0 {
 		lines[0] += ", " + plural.Count(len(r.Errors), "error")
 	}
