@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"cmp"
 	"fmt"
 
 	"minato/internal/model"
@@ -44,6 +45,7 @@ type PolicyDecision struct {
 	From      string   `json:"from"`      // the source, as the policy engine sees it
 	To        []string `json:"to"`
 	Port      uint16   `json:"port"`
+	PortName  string   `json:"portName,omitempty"` // set if the number is unknown
 	Protocol  string   `json:"protocol"`
 	Verdict   string   `json:"verdict"` // allowed, denied or unknown
 	// Policies holds the policy that allows the connection, or else the policies that isolate the pod.
@@ -71,7 +73,8 @@ func (d PolicyDecision) describe() string {
 		to += fmt.Sprintf(" and %d more", len(d.To)-1)
 	}
 
-	text := fmt.Sprintf("%s from %s to %s at %d/%s: ", d.Direction, d.From, to, d.Port, d.Protocol)
+	port := cmp.Or(d.PortName, fmt.Sprint(d.Port))
+	text := fmt.Sprintf("%s from %s to %s at %s/%s: ", d.Direction, d.From, to, port, d.Protocol)
 	policies := JoinFirstThree(d.Policies, ", ")
 	allow := "allows"
 	if len(d.Policies) > 1 {

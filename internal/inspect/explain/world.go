@@ -39,6 +39,9 @@ type World struct {
 	// UnreadReason says why an object that is not in the snapshot may exist anyway, or returns "". For manifests, it
 	// answers only for Namespaces. It may be nil.
 	UnreadReason func(model.ObjectRef) (why string)
+	// UnreadPodLabels returns the labels that a Service's pods are known to have, if these pods may exist outside the
+	// files. Otherwise it returns nothing. It may be nil.
+	UnreadPodLabels func(*model.Service) map[string]string
 	// Assumptions holds the guesses that were needed to read Gateways and routes, such as a Gateway that is not visible.
 	Assumptions map[model.ObjectRef]facts.Assumption
 

@@ -46,7 +46,10 @@ func newManifestCluster(ctx context.Context, set *manifest.Set, namespace string
 	for l, secrets := range set.MissingSecrets() {
 		c.World.Assumptions[facts.ListenerAssumptionKey(l)] = facts.Assumption{Unchecked: secrets}
 	}
-	return &manifestCluster{cluster: c, set: set, mayExistReasons: map[missingObjectKey]model.Finding{}}, nil
+
+	m := &manifestCluster{cluster: c, set: set, mayExistReasons: map[missingObjectKey]model.Finding{}}
+	c.World.UnreadPodLabels = m.unreadPodLabels
+	return m, nil
 }
 
 // explain runs a query, and adds the file positions of the objects involved.

@@ -271,8 +271,9 @@ func (c Connection) matchesPort(port model.PolicyPort) Tristate {
 		}
 	}
 
-	// If only part of the pod's spec is known, it may still declare the named port.
-	return unknownIf(port.Name != "" && server != nil && !server.Labels.Complete)
+	// If only part of the pod's spec is known, it may still declare the named port. Port 0 of such a pod stands for
+	// a port whose number is unknown.
+	return unknownIf((port.Name != "" || c.Port == 0) && server != nil && !server.Labels.Complete)
 }
 
 // allowedBy reports whether any rule of the policy allows the connection in direction d.

@@ -33,6 +33,7 @@ func (c *checker) reportPolicyOutage(object model.ObjectRef, field string, o pol
 	certain := o.Certain && c.PoliciesEnforced && c.PolicyEngine != nil
 	entry := c.addFinding(o.Code, brokenOrDoubtful(certain), object.Kind, object.ObjectName, field, o.Text, o.Fix)
 	entry.Cause = cmp.Or(o.Cause, object)
+	entry.IsAdvisory = o.IsAdvisory
 }
 
 // checkPortPolicies reports a Service port that NetworkPolicies block for its intended clients.
@@ -43,8 +44,19 @@ func (c *checker) checkPortPolicies(s *model.Service, index int) {
 
 	p := c.policies.ServicePort(s, s.Ports[index])
 	outage := cmp.Or(p.DeniesAPIServer(), p.DeniesAll(), p.DeniesExternalClients(false), p.DeniesExistingPods())
+	outage.IsAdvisory = outage.IsAdvisory || p.IsStandIn()
 	c.reportPolicyOutage(model.ObjectRef{Kind: "Service", ObjectName: s.Name},
 		fmt.Sprintf("spec.ports[%d]", index), outage)
+}
+
+// checkStandInPolicies is checkPortPolicies for all ports of a Service whose pods are not in the files.
+func (c *checker) checkStandInPolicies(s *model.Service) {
+	if c.policies == nil || c.policies.StandIn(s) == nil {
+		return
+	}
+	for i := range s.Ports {
+		c.checkPortPolicies(s, i)
+	}
 }
 
 // checkBackendPolicies reports a backend of an Ingress or a route that NetworkPolicies block. managed says whether
@@ -57,13 +69,16 @@ func (c *checker) checkBackendPolicies(
 	}
 
 	p := c.policies.ServicePort(c.Snapshot.Service(name), *port)
+	var outage policy.Outage
 	switch {
 	case managed && (object.Kind == model.KindTCPRoute || object.Kind == model.KindUDPRoute):
-		c.reportPolicyOutage(object, field, p.DeniesExternalClients(true))
+		outage = p.DeniesExternalClients(true)
 	case c.PoliciesEnforced:
-		c.reportPolicyOutage(object, field,
-			p.DeniesProxy(func() bool { return c.controllerMayRunIn(object, name.Namespace) }))
+		outage = p.DeniesProxy(func() bool { return c.controllerMayRunIn(object, name.Namespace) })
 	}
+
+	outage.IsAdvisory = p.IsStandIn()
+	c.reportPolicyOutage(object, field, outage)
 }
 
 // controllerMayRunIn reports whether the controller of an Ingress or a route may run in a namespace.

@@ -52,6 +52,7 @@ func (c *serviceCheck) checkService(s *model.Service) {
 		return
 	}
 	if !c.checkHasBackends(s) {
+		c.checkStandInPolicies(s)
 		return
 	}
 

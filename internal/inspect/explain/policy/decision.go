@@ -21,6 +21,7 @@ func (p *policyCheck) recordDecision(step string, eval evaluation, protocol mode
 		Direction:    string(eval.direction),
 		From:         eval.from.name,
 		Port:         eval.port,
+		PortName:     eval.portName(),
 		Protocol:     protocol.String(),
 		Policies:     policyNames(eval.Policies),
 		PoliciesText: describePolicies(eval.Policies),

@@ -32,6 +32,9 @@ func (fb *fixBuilder) addRules(f flow, eval evaluation) {
 	views := eval.viewsToAllow
 	peer, _ := eval.remotePeer(new(netpol.Connection))
 	switch {
+	case fb.ciliumMayLoseClientIP(f) && peer.AddrRange.IsSingleIP():
+		fb.declineFix("%s, and add an ingress rule with from%s to a CiliumNetworkPolicy, for port %d",
+			localPolicyAdvice(f.externalService.Name.String()), ciliumPeerYAML(peer, eval.direction), eval.port)
 	case fb.usesCilium() && peer.Pod == nil:
 		fb.declineFix("add an %s rule with %s%s to a CiliumNetworkPolicy, for port %d",
 			eval.direction, eval.direction.PeerField(), ciliumPeerYAML(peer, eval.direction), eval.port)

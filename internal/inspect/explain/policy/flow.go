@@ -136,7 +136,8 @@ func (e *Evaluator) ingressViews(fl flow) (views []engineView) {
 	}
 
 	switch {
-	// Cilium keeps the client's identity across SNAT, and always allows the pod's own node.
+	// Cilium keeps a pod's identity across SNAT, and always allows the pod's own node. For external clients, see
+	// doubtCiliumSNAT.
 	case e.usesCilium() && (!fl.from.isNode() || fl.from.node != fl.to.node || e.cluster.FromManifests):
 		return []engineView{{from: fl.from, to: fl.to, port: fl.port}}
 	case e.usesCilium():
@@ -297,7 +298,7 @@ func (d *denial) diagnosis() model.Finding {
 	return model.Finding{
 		Code:  d.mistake.Code,
 		Text:  d.blockedBy + ": " + cmp.Or(d.mistake.Text, allowed),
-		Fix:   cmp.Or(d.mistake.Fix, fmt.Sprintf("allow this %s at port %d", eval.direction, eval.port)),
+		Fix:   cmp.Or(d.mistake.Fix, fmt.Sprintf("allow this %s at port %s", eval.direction, eval.formatPort())),
 		Cause: model.ObjectRef{Kind: "Pod", ObjectName: model.ObjectName{Namespace: subject.Pod.Namespace}},
 	}
 }
@@ -383,8 +384,8 @@ func (ev evaluation) denialReason(protocol model.Protocol) string {
 	if len(policyNames(ev.Policies)) > 1 {
 		verb = "block"
 	}
-	return fmt.Sprintf("%s %s %s from %s to %s at %d/%s", describePolicies(ev.Policies), verb, ev.direction, ev.from.name,
-		ev.to.name, ev.port, protocol)
+	return fmt.Sprintf("%s %s %s from %s to %s at %s/%s", describePolicies(ev.Policies), verb, ev.direction, ev.from.name,
+		ev.to.name, ev.formatPort(), protocol)
 }
 
 const apiServerNotAllowedText = "no rule allows the address of the API server, " +

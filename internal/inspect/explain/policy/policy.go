@@ -73,6 +73,8 @@ func Apply(e *Evaluator, r *explain.Result, to explain.Destination, services []*
 		if !p.BulkMode {
 			p.noteServiceMeshes(client)
 		}
+	} else {
+		p.checkStandIn(client)
 	}
 
 	if p.PoliciesEnforced && r.Verdict == explain.Delivered {
@@ -161,7 +163,12 @@ func (p *policyCheck) checkConnection(client flowPeer) {
 		if b.ForwardsToService && p.PoliciesEnforced {
 			p.result.Uncheckedf("NetworkPolicies behind an endpoint that is the address of another Service")
 		}
-		return []*denial{p.evaluateFlow(explain.StepConnection, p.newFlow(client, p.result, b, p.protocol))}
+		f := p.newFlow(client, p.result, b, p.protocol)
+		d := p.evaluateFlow(explain.StepConnection, f)
+		if d == nil {
+			p.doubtCiliumSNAT(f)
+		}
+		return []*denial{d}
 	})
 
 	if !p.result.From.IsAPIServer {

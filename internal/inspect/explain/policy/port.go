@@ -14,7 +14,8 @@ import (
 // to its backends. The zero value means no outage.
 type Outage struct {
 	model.Finding
-	Certain bool // provided that policies are enforced and no third-party policy allows it
+	Certain    bool // provided that policies are enforced and no third-party policy allows it
+	IsAdvisory bool // see check.Entry
 }
 
 func newOutage(code model.Code, certain bool, cause, fix string) Outage {
@@ -30,9 +31,10 @@ const (
 // ServicePort checks which clients NetworkPolicies admit to the pods behind one port of a Service.
 type ServicePort struct {
 	*Evaluator
-	service  *model.Service
-	port     model.Port
-	backends []engineView // empty unless policies restrict ingress to every backend
+	service   *model.Service
+	port      model.Port
+	backends  []engineView // empty unless policies restrict ingress to every backend
+	isStandIn bool         // the only backend is the stand-in for pods that are not in the files
 }
 
 // ServicePort returns the checks for one port of a Service. It reads the backend pods only if the namespace has
@@ -40,6 +42,12 @@ type ServicePort struct {
 func (e *Evaluator) ServicePort(s *model.Service, port model.Port) ServicePort {
 	p := ServicePort{Evaluator: e, service: s, port: port}
 	if len(e.policiesIn(s.Name.Namespace)) == 0 {
+		return p
+	}
+
+	if v, ok := e.standInView(s, port); ok {
+		p.backends = []engineView{v}
+		p.isStandIn = true
 		return p
 	}
 
@@ -102,10 +110,13 @@ func (p ServicePort) decideIngress(client flowPeer, v engineView) netpol.Decisio
 	return d
 }
 
-func (p ServicePort) targetPort() uint16 { return p.backends[len(p.backends)-1].port }
+func (p ServicePort) targetPort() string { return p.backends[len(p.backends)-1].formatPort() }
+
+// IsStandIn reports whether the checks use the stand-in for pods that are not in the files.
+func (p ServicePort) IsStandIn() bool { return p.isStandIn }
 
 func (p ServicePort) describeTarget() string {
-	return fmt.Sprintf("port %d of the pods of Service %s", p.targetPort(), p.service.Name)
+	return fmt.Sprintf("port %s of the pods of Service %s", p.targetPort(), p.service.Name)
 }
 
 func (p ServicePort) formatExplainCommand(from string) string {
@@ -119,7 +130,7 @@ func (p ServicePort) DeniesAll() Outage {
 		return Outage{}
 	}
 
-	fix := fmt.Sprintf("add an ingress rule for port %d/%s; %s prints one", p.targetPort(), p.port.Protocol,
+	fix := fmt.Sprintf("add an ingress rule for port %s/%s; %s prints one", p.targetPort(), p.port.Protocol,
 		p.formatExplainCommand("pod/NAMESPACE/NAME"))
 	backend := p.backends[0]
 	admitsAnyClient := func(policies []model.NetworkPolicy) bool {
@@ -130,7 +141,7 @@ func (p ServicePort) DeniesAll() Outage {
 		fix = finding.Fix
 	}
 
-	text := fmt.Sprintf("port %d/%s: no client may connect to port %d of its pods%s",
+	text := fmt.Sprintf("port %d/%s: no client may connect to port %s of its pods%s",
 		p.port.Port, p.port.Protocol, p.targetPort(), because)
 	return newOutage(model.PolicyBlocks, outageLikely, text, p.fixForWrongPort(fix))
 }
@@ -142,7 +153,7 @@ func (p ServicePort) fixForWrongPort(fix string) string {
 	if p.admitsAnyClient(v, v.port).Allowed != netpol.No || p.admitsAnyClient(v, p.port.Port).Allowed != netpol.Yes {
 		return fix
 	}
-	return fmt.Sprintf("a rule allows the Service's port %d, but NetworkPolicies see the pods' port: change it to %d",
+	return fmt.Sprintf("a rule allows the Service's port %d, but NetworkPolicies see the pods' port: change it to %s",
 		p.port.Port, p.targetPort())
 }
 
@@ -155,7 +166,8 @@ func anyClientOutsideNamespace() flowPeer {
 // such pods may appear later, for example from a CronJob. There it reports an Outage only if the selector looks like a
 // typo for an existing pod's label.
 func (p ServicePort) DeniesExistingPods() Outage {
-	if p.reasonIfClientDenied(anyClientOutsideNamespace()) == "" {
+	// An operator's pods often admit only other pods of that operator.
+	if p.isStandIn || p.reasonIfClientDenied(anyClientOutsideNamespace()) == "" {
 		return Outage{}
 	}
 
@@ -231,7 +243,7 @@ func (p ServicePort) DeniesAPIServer() Outage {
 			if because := p.reasonIfClientDenied(p.clientPeer(origin)); because != "" {
 				// The outage is certain only for the most likely origin, and for a webhook that is not optional.
 				return newOutage(model.PolicyBlocksWebhook, i == 0 && !hook.IgnoresFailure,
-					fmt.Sprintf("%s may not connect to the webhook %s at port %d of its pods%s", p.clientPeer(origin).name, hook.Name,
+					fmt.Sprintf("%s may not connect to the webhook %s at port %s of its pods%s", p.clientPeer(origin).name, hook.Name,
 						p.targetPort(), because),
 					p.fixForWrongPort("allow the API server's address with an ipBlock, since no selector matches it; see "+
 						p.formatExplainCommand(explain.FromAPIServer)))
@@ -261,6 +273,9 @@ func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 	if because := p.reasonIfClientDenied(flowPeer{}); because != "" {
 		return newOutage(model.PolicyBlocksOutside, routed || len(p.service.Ports) == 1,
 			"no client outside of the cluster may connect to "+p.describeTarget()+because, fix)
+	}
+	if masqueraded && !routed && p.usesCilium() {
+		return p.ciliumSNATOutage()
 	}
 	if !masqueraded || p.cluster.FromManifests || p.usesCilium() {
 		return Outage{}

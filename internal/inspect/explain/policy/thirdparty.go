@@ -38,7 +38,7 @@ func (e *Evaluator) withThirdPartyPolicies(policies []model.NetworkPolicy, names
 	return slices.Concat(policies, e.cluster.ThirdParty.Policies[namespace], e.cluster.ThirdParty.Policies[""])
 }
 
-// usesCilium reports whether Cilium is known to enforce the policies. Cilium preserves a client's identity across SNAT.
+// usesCilium reports whether Cilium is known to enforce the policies. Cilium preserves a pod's identity across SNAT.
 func (e *Evaluator) usesCilium() bool { return e.cluster.ThirdParty.HasCilium && !e.cluster.IsInstance }
 
 // namespaceSelectorHint says how a rule selects pods in other namespaces, for use in advice.

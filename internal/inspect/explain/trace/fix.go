@@ -31,6 +31,7 @@ func checkSuggestedFix(w explain.World, q explain.Query, fix *explain.PolicyRepo
 	switch {
 	case err != nil:
 		fix.NextObstacle = err.Error()
+	case r.Code == model.NoEndpoints && r.NetworkPolicies != nil && w.FromManifests: // the pods are not in the files
 	case r.Fails():
 		fix.NextObstacle = string(r.Verdict) + ": " + r.Cause
 	case r.Doubt != "" && r.Cause != r.MissingFact.Text: // skip doubts about missing facts, which were reported already

@@ -1,0 +1,27 @@
+package remote
+
+import (
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+)
+
+// unreadPodLabels implements explain.World.UnreadPodLabels. It leaves out the labels that contain a variable, because
+// their real value is unknown.
+func (m *manifestCluster) unreadPodLabels(s *model.Service) map[string]string {
+	for range s.AllBackends() {
+		return nil
+	}
+	if _, reason := m.describeMissingObjects(model.NoEndpoints, explain.ServiceRef(s.Name)); reason.Text == "" {
+		return nil
+	}
+
+	labels := map[string]string{}
+	for label := range strings.SplitSeq(s.Selector, ",") {
+		if key, value, ok := strings.Cut(label, "="); ok && m.set.Placeholders.Restore(label) == label {
+			labels[key] = value
+		}
+	}
+	return labels
+}
