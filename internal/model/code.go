@@ -97,6 +97,12 @@ const (
 	PolicySelectsNothing  Code = "PolicySelectsNothing"
 )
 
+// Codes for problems with ServiceMonitors and PodMonitors.
+const (
+	MonitorPortMissing    Code = "MonitorPortMissing"
+	MonitorSelectsNothing Code = "MonitorSelectsNothing"
+)
+
 // Codes for problems with manifests.
 const (
 	ManifestInvalid   Code = "ManifestInvalid"

@@ -125,6 +125,10 @@ func CodeTable() []CodeGroup {
 			{PolicyMismatch, UnreadPolicies, "a policy would allow the connection, but has a wrong port, label or name"},
 			{PolicySelectsNothing, UnreadClients, "a selector matches no pod, but nearly matches one"},
 		}},
+		{"Prometheus monitors", []CodeDoc{
+			{MonitorPortMissing, 0, "the Services or pods that a monitor selects do not have its port"},
+			{MonitorSelectsNothing, 0, "a monitor selects no Service or pod, but nearly matches one"},
+		}},
 		{"Manifests", []CodeDoc{
 			{ManifestInvalid, 0, "a file cannot be read or rendered, or the API would reject an object"},
 			{ChartFails, 0, "Helm cannot render a chart with the values of its release"},

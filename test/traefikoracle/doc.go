@@ -13,5 +13,7 @@
 //	cd test/traefikoracle
 //	unshare -n sh -c 'ip link set lo up && ~/record -test.run Record -original ~/traefik/bin/traefik'
 //
+// dropped.yaml and dropped.txt work in the same way. They show which routes Traefik drops, for `explain --all`.
+//
 // With -test.v, the test prints Traefik's log, which says why a route was dropped.
 package traefikoracle

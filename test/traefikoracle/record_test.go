@@ -27,6 +27,7 @@ var original = flag.String("original", "", "path of a Traefik binary; record its
 
 const (
 	recordingFile = "testdata/requests.txt"
+	droppedFile   = "testdata/dropped.txt"
 	repeats       = 8 // enough for a weighted round robin to reach every backend
 	webAddr       = "127.0.0.1:8000"
 	websecureAddr = "127.0.0.1:8443"
@@ -54,12 +55,19 @@ func TestRecord(t *testing.T) {
 	if len(interfaces) != 1 || interfaces[0].Name != "lo" || interfaces[0].Flags&net.FlagUp == 0 {
 		t.Fatal("lo is down or is not the only interface; run the test with `unshare -n` as shown in doc.go")
 	}
-	previous, err := os.ReadFile(recordingFile)
-	failOn(t, "read the URLs", err)
 
 	version := startTraefik(t, serveAPI(t, loadCluster(t)))
 	client := entryPointClient()
 	waitForRoutes(t, client)
+
+	record(t, client, version, recordingFile)
+	record(t, client, version, droppedFile)
+}
+
+// record requests the URLs in a file, and rewrites the file with the answers.
+func record(t *testing.T, client *http.Client, version, file string) {
+	previous, err := os.ReadFile(file)
+	failOn(t, "read the URLs", err)
 
 	var text strings.Builder
 	fmt.Fprintf(&text, "# Recorded from Traefik %s with cluster.yaml and these settings:\n", version)
@@ -70,7 +78,7 @@ func TestRecord(t *testing.T) {
 			fmt.Fprintln(&text, recordURL(t, client, fields[0]))
 		}
 	}
-	failOn(t, "write the recording", os.WriteFile(recordingFile, []byte(text.String()), 0o644))
+	failOn(t, "write the recording", os.WriteFile(file, []byte(text.String()), 0o644))
 }
 
 func failOn(t *testing.T, action string, err error) {
@@ -82,9 +90,10 @@ func failOn(t *testing.T, action string, err error) {
 
 // resource has the fields that are needed to derive EndpointSlices.
 type resource struct {
-	Kind     string
-	Metadata struct{ Name, Namespace string }
-	Spec     struct {
+	APIVersion string
+	Kind       string
+	Metadata   struct{ Name, Namespace string }
+	Spec       struct {
 		Selector json.RawMessage // Services and Deployments use different types
 		Ports    []struct{ Name string }
 		Template struct {
@@ -93,17 +102,29 @@ type resource struct {
 	}
 }
 
+// oldGroup is the prefix of the resources in the API group of Traefik 2.
+const oldGroup = "traefik.containo.us/"
+
+func readManifests(t *testing.T) string {
+	cluster, err := os.ReadFile("testdata/cluster.yaml")
+	failOn(t, "read the manifests", err)
+	dropped, err := os.ReadFile("testdata/dropped.yaml")
+	failOn(t, "read the manifests", err)
+	return string(cluster) + "---\n" + string(dropped)
+}
+
 // loadCluster returns the objects as JSON, keyed by their resource, such as "services". It also starts the backends.
 func loadCluster(t *testing.T) map[string][]string {
-	text, err := os.ReadFile("testdata/cluster.yaml")
-	failOn(t, "read the manifests", err)
 	resources, kinds := map[string][]string{}, map[string][]resource{}
-	for document := range strings.SplitSeq(string(text), "\n---\n") {
+	for document := range strings.SplitSeq(readManifests(t), "\n---\n") {
 		object, err := yaml.YAMLToJSONStrict([]byte(document))
 		failOn(t, "parse "+document, err)
 		var m resource
 		failOn(t, "decode "+document, json.Unmarshal(object, &m))
 		resource := strings.ToLower(m.Kind) + "s"
+		if strings.HasPrefix(m.APIVersion, oldGroup) {
+			resource = oldGroup + resource
+		}
 		resources[resource] = append(resources[resource], string(object))
 		kinds[m.Kind] = append(kinds[m.Kind], m)
 	}
@@ -161,7 +182,11 @@ func serveAPI(t *testing.T, resources map[string][]string) string {
 			<-r.Context().Done()
 			return
 		}
-		items := strings.Join(resources[path.Base(r.URL.Path)], ",")
+		resource := path.Base(r.URL.Path)
+		if strings.Contains(r.URL.Path, oldGroup) {
+			resource = oldGroup + resource
+		}
+		items := strings.Join(resources[resource], ",")
 		fmt.Fprintf(w, `{"metadata": {"resourceVersion": "1"}, "items": [%s]}`, items)
 	}))
 	t.Cleanup(api.Close)

@@ -18,6 +18,8 @@ type TraefikRoute struct {
 	Backends    []TraefikBackend // includes the backends of its TraefikServices
 	// Problems are errors that make Traefik skip the route.
 	Problems []ThirdPartyProblem
+	// Warnings are likely mistakes. Notes are mistakes only with settings of Traefik that are not known.
+	Warnings, Notes []ThirdPartyProblem
 	// Caveats are reasons why Traefik may skip the route, or respond itself instead of forwarding to the backends.
 	Caveats         model.Findings
 	Unchecked       []string // other parts of the route that minato does not evaluate
@@ -60,13 +62,15 @@ type TraefikBackend struct {
 	PortName            string
 	RequestFraction     float64 // fraction of the requests; 0 for a mirror
 	FollowsExternalName bool    // Traefik is known to follow an ExternalName
+	RejectsExternalName bool    // Traefik is known not to
 }
 
 // ThirdPartyProblem is a Finding about a field of a third-party object, such as a Traefik route.
 type ThirdPartyProblem struct {
 	model.Finding
-	Object model.ObjectRef
-	Field  string
+	Object     model.ObjectRef
+	Field      string
+	IsAdvisory bool // changes the exit code of --all only with --strict
 }
 
 // ThirdPartyObjects holds the third-party network policies and routes that affect connections.
@@ -76,6 +80,9 @@ type ThirdPartyObjects struct {
 	// EnvoyIngressPolicy names a policy whose ingress rules apply to Cilium's Envoy proxy. It is zero if there is none.
 	EnvoyIngressPolicy model.ObjectRef
 	Routes             []*TraefikRoute
+	// Monitors are read only from manifests. A ServiceMonitor selects Services by their ServiceLabels.
+	Monitors      []Monitor
+	ServiceLabels map[model.ServiceName]map[string]string
 	// Problems lists the policies that their controller rejects, or that minato cannot read.
 	Problems []ThirdPartyProblem
 	// UnreadPolicies and UnreadRoutes name the kinds that the account may not list.

@@ -194,7 +194,7 @@ func (s *Set) readByKind(o *object) {
 	case group == admissionv1.GroupName && strings.HasSuffix(o.kind, "WebhookConfiguration"):
 		// A mutating configuration has the same fields, so it is decoded as a validating one.
 		s.Objects = append(s.Objects, new(document.DecodeLenient[admissionv1.ValidatingWebhookConfiguration](o.json)))
-	case slices.Contains(thirdparty.Kinds(group), o.kind):
+	case slices.Contains(thirdparty.Kinds(group), o.kind), thirdparty.IsMonitor(group, o.kind):
 		s.readThirdParty(o, originalJSON)
 	case group == model.GatewayGroup:
 		s.readGatewayAPI(o)

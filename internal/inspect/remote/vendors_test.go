@@ -90,7 +90,7 @@ func TestARouteOfTraefikIsCertainOnlyIfTraefikLoadsIt(t *testing.T) {
 		{"across namespaces", across + values(`providers:\n kubernetesCRD:\n  allowCrossNamespace: true\n`),
 			[]string{delivered}},
 		{"the option is a comment", across + values(`providers:\n kubernetesCRD:\n  # allowCrossNamespace: true\n`),
-			[]string{unknown}},
+			[]string{"error 404", "only with allowCrossNamespace"}},
 		{"the option of another provider", across + values(`providers:\n kubernetesIngress:\n  allowCrossNamespace: true\n`),
 			[]string{unknown}},
 		{"a missing transport", route("", "", ", serversTransport: x", ""), []string{unknown, "ServersTransport shop/x"}},

@@ -228,6 +228,11 @@ func (t Traefik) BackendPort(
 	s := t.Snapshot.Service(b.Service)
 	problem = facts.ThirdPartyProblem{Object: b.Object, Field: b.Field + ".name"}
 	switch {
+	case s != nil && s.Type == model.TypeExternalName && b.RejectsExternalName:
+		problem.IsAdvisory = true
+		problem.Finding = model.BackendInvalid.Findingf(
+			"Service %s is an ExternalName, which Traefik follows only with allowExternalNameServices", s.Name).
+			Fixf("set providers.kubernetesCRD.allowExternalNameServices")
 	case !t.IsNamespaceVisible(b.Service.Namespace), s != nil && s.Type == model.TypeExternalName:
 		return nil, problem
 	case s == nil:

@@ -67,6 +67,7 @@ func Run(w explain.World, namespace string) Report {
 
 	gatewayCheck{c}.checkGatewayAPI(namespace)
 	c.checkTraefikRoutes(namespace)
+	c.checkMonitors()
 
 	if _, canReadSockets := c.Nodes.CanReadSockets(); !canReadSockets && c.report.Services > 0 {
 		c.addUnchecked("whether programs listen at the ports that pods declare")

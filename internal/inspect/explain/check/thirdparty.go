@@ -39,6 +39,12 @@ func (c *checker) checkTraefikRoute(r *facts.TraefikRoute) {
 	for _, p := range c.Traefik().Problems(r) {
 		c.addProblemOnce(p, Broken)
 	}
+	for _, p := range r.Warnings {
+		c.addProblemOnce(p, Doubtful)
+	}
+	for _, p := range r.Notes {
+		c.addProblemOnce(p, Note)
+	}
 
 	for _, b := range r.Backends {
 		port, _ := c.Traefik().BackendPort(r, b)
@@ -65,6 +71,7 @@ func (c *checker) addProblemOnce(p facts.ThirdPartyProblem, s Severity) {
 
 	f := c.addFinding(p.Code, s, p.Object.Kind, p.Object.ObjectName, p.Field, p.Text)
 	f.Cause = p.Cause
+	f.IsAdvisory = p.IsAdvisory
 	if p.Fix != "" {
 		f.Advice = []string{p.Fix}
 	}
