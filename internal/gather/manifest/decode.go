@@ -202,7 +202,9 @@ func (s *Set) readByKind(o *object) {
 		s.readCustomResource(o)
 	case builtInIndex >= 0:
 		s.decodeBuiltIn(o, builtInKinds[builtInIndex])
-		s.addObject(o)
+		if !o.looksLikePatch() {
+			s.addObject(o)
+		}
 	case !isKnownKind: // a newer Kubernetes release may define the kind
 		s.UnknownKinds = append(s.UnknownKinds, strings.TrimSuffix(o.kind+"."+group, "."))
 	}
@@ -272,6 +274,9 @@ func (s *Set) addObject(o *object) {
 		if !bytes.Equal(first.json, o.json) && o.meta.Annotations["helm.sh/hook"] == "" {
 			s.reportWarning(o, "", fmt.Sprintf("it replaces the object of the same name at %s, which is not checked",
 				first.locateField("")))
+			if first.doc != nil && o.doc != nil {
+				s.replacements = append(s.replacements, replacement{first, o, s.Problems[len(s.Problems)-1]})
+			}
 		}
 	}
 
@@ -315,6 +320,10 @@ func (s *Set) decodeBuiltIn(o *object, b builtInKind) {
 	meta.SetNamespace(o.namespace)
 	setDefaults(o.typed)
 	o.workload = parseWorkload(o)
+	if o.looksLikePatch() {
+		s.reportWarning(o, "", "it looks like a patch, because it has neither a selector nor labels for its pods")
+		return
+	}
 
 	for _, fieldErr := range validateObject(o) {
 		// A field that holds a variable may be valid with the real value. Ignore the error if the field got a stand-in. If

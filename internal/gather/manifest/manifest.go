@@ -39,7 +39,7 @@ type Set struct {
 	Problems []document.Diagnostic
 	// UnknownKinds are the kinds that were not read, as "ServiceMonitor.monitoring.coreos.com"; sorted.
 	UnknownKinds []string
-	// SkippedFiles lists the files that were found in a directory but contain no manifest.
+	// SkippedFiles lists the files that were found in a directory and resemble a manifest, but contain none.
 	SkippedFiles []string
 	// Routes records which Services are backends of an Ingress or a route.
 	Routes Routes
@@ -58,6 +58,7 @@ type Set struct {
 	// the Certificate that creates each Secret; nil if the Secret itself is in the files
 	certificatesBySecret map[objectKey]*object
 
+	replacements         []replacement
 	declaredSecrets      []*object
 	unsupportedResources []*object // all custom resources that minato does not read
 }

@@ -76,15 +76,18 @@ func mentionsListenPort(texts []string, port int32) bool {
 
 // podSettings returns the command lines of a pod, its environment, and the ConfigMaps that it uses.
 func (s *Set) podSettings(p *pod) (settings []string) {
+	for _, v := range s.containerSettings(p) {
+		settings = append(settings, v.Name+"="+v.Text, v.Name+"="+v.Unexpanded)
+	}
+	return settings
+}
+
+func (s *Set) containerSettings(p *pod) []podconfig.Value {
 	configMap := func(name string) *corev1.ConfigMap {
 		if o := s.byKey[objectKey{"ConfigMap", p.Namespace, name}]; o != nil && !o.rejected {
 			return o.typed.(*corev1.ConfigMap)
 		}
 		return nil
 	}
-
-	for _, v := range podconfig.ContainerSettings(p.Pod, configMap) {
-		settings = append(settings, v.Name+"="+v.Text, v.Name+"="+v.Unexpanded)
-	}
-	return settings
+	return podconfig.ContainerSettings(p.Pod, configMap)
 }

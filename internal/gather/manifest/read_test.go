@@ -219,6 +219,7 @@ func TestAFolderMayHaveOtherFiles(t *testing.T) {
 		"k/rendered/templates/d.yaml": service("d", 4), "k/notes.txt": service("e", 5),
 		"k/chart/Chart.yaml": "apiVersion: v2\nname: chart", "k/chart/values.yaml": "kind: Deployment\nreplicas: 1",
 		"k/chart/templates/s.yaml": "{{ nonsense",
+		"k/half.yaml":              "kind: Service\n",
 		"k/patch.json":             `[{"op": "add"}]`, "k/tsconfig.json": "{\n// comment\n\"a\": [}",
 		"k/typo.yaml": "apiversion: v1\nkind: Service\nmetadata: {name: f}",
 	} {
@@ -248,7 +249,7 @@ func TestAFolderMayHaveOtherFiles(t *testing.T) {
 	if want := []string{"link/chart warning true", "link/typo.yaml:1 warning false"}; !slices.Equal(problems, want) {
 		t.Errorf("the problems are %q, want %q", s.Problems, want)
 	}
-	if want := []string{"link/patch.json", "link/tsconfig.json"}; !slices.Equal(s.SkippedFiles, want) {
+	if want := []string{"link/half.yaml"}; !slices.Equal(s.SkippedFiles, want) {
 		t.Errorf("skipped %q, want %q", s.SkippedFiles, want)
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"minato/internal/gather/manifest/repository"
 	"minato/internal/model"
+	"minato/internal/text/typo"
 )
 
 var (
@@ -125,4 +126,22 @@ func (e *UnrenderedSources) SuggestClasses(class string) (known []string) {
 		return nil
 	}
 	return known
+}
+
+// SuggestNameDespitePermission returns the Service that was probably meant instead of a missing one, if only a
+// workload's permission to create Services speaks for the missing name. Otherwise it returns "".
+func (e *UnrenderedSources) SuggestNameDespitePermission(missing model.ObjectRef) string {
+	permission := e.findWorkloadAllowedToCreate(missing.Namespace, "it", "services")
+	if missing.Kind != "Service" || permission.Text == "" ||
+		e.ExplainMissingService(missing.Namespace, missing.Name).Text != permission.Text {
+		return ""
+	}
+
+	for _, o := range e.objectsWithSameNameOrNamespace(objectKey{missing.Kind, missing.Namespace, missing.Name}) {
+		isLonger := containsDashedWords(o.name, missing.Name) || typo.Abbreviates(missing.Name, o.name)
+		if o.doc != nil && o.namespace == missing.Namespace && isLonger {
+			return o.objectKey.String()
+		}
+	}
+	return ""
 }

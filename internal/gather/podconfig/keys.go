@@ -97,6 +97,12 @@ func splitHostPortKey(name string) (keyPrefix string, isPort bool) {
 	return unresolvedVariable, false
 }
 
+// isNamespaceDomain reports whether host has the form of a namespace's search domain, such as shop.svc.cluster.local.
+func isNamespaceDomain(host string) bool {
+	_, rest, _ := strings.Cut(host+".", ".")
+	return strings.HasPrefix(rest, "svc.")
+}
+
 func keepDigit(c rune) rune {
 	if c < '0' || c > '9' {
 		return -1

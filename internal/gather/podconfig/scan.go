@@ -398,7 +398,7 @@ func (s *scanner) scanValueWord(word string, offset int, isWholeValue bool) bool
 		return true
 	case role >= roleAddress && isWholeValue: // a name without a port, under a key such as DB_HOST or DB_ADDR
 		call.Guessed = role != roleHost && !inCluster
-	case !inCluster: // any other bare word counts only if it is a Service's DNS name
+	case !inCluster || isNamespaceDomain(host): // any other bare word counts only if it is a Service's DNS name
 		return false
 	}
 

@@ -102,6 +102,8 @@ type Result struct {
 	// AdviceFromOtherPods holds the entries of Advice that are based on other pods and Services. A probe cannot derive
 	// these from the failing pod's sockets.
 	AdviceFromOtherPods []string `json:"-"`
+	// AbbreviatesService is true if a name that does not resolve is short for a Service that has the requested port.
+	AbbreviatesService bool `json:"-"`
 
 	adviceCountAtVerdict int // the length of Advice when the verdict was set
 }

@@ -109,6 +109,7 @@ func (m *manifestCluster) markUncertainIfFilesIncomplete(r *explain.Result) {
 
 	subject, reason := m.describeMissingObjects(r.Code, r.ObjectAtFault)
 	if reason.Text == "" {
+		r.RecordMissingFact(m.explainUnmatchedSelector(r.Code, r.ObjectAtFault))
 		return
 	}
 

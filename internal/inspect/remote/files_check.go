@@ -34,6 +34,7 @@ func (m *manifestCluster) check() check.Report {
 	r.NumPartlyChecked = len(partlyChecked)
 	r.NumNotRendered = m.set.UnrenderedCount()
 
+	m.addPodMistakes(&r)
 	m.addManifestProblems(&r)
 	m.finalizeReport(&r)
 	return r
@@ -83,6 +84,11 @@ func (m *manifestCluster) reviseFindings(r *check.Report, unknownPorts map[strin
 			entry.Severity = check.Doubtful
 			entry.Advice = []string{"did you mean " + m.suggestReference(entry) + "?"}
 			r.Findings = append(r.Findings, entry)
+		case reason != "" && entry.Code == model.BackendMissing && m.suggestDespitePermission(entry) != "":
+			entry.Severity = check.Doubtful
+			entry.IsAdvisory = true
+			entry.Advice = []string{"did you mean " + m.suggestDespitePermission(entry) + "?"}
+			r.Findings = append(r.Findings, entry)
 		case reason != "": // something outside the files may remove the cause
 			partlyChecked[entry.Object()] = true
 			if text := subject + ": " + reason; !slices.Contains(r.NotChecked, text) {
@@ -92,7 +98,14 @@ func (m *manifestCluster) reviseFindings(r *check.Report, unknownPorts map[strin
 			// A chart's NetworkPolicy often blocks the ports of disabled features on purpose, so this is only a note.
 			entry.Severity = check.Note
 			r.Notes = append(r.Notes, entry)
+		case entry.LacksEvidence:
+			entry.Severity = check.Note
+			r.Notes = append(r.Notes, entry)
 		default:
+			if why := m.explainUnmatchedSelector(entry.Code, entry.Cause); why.Text != "" {
+				entry.Severity = check.Doubtful
+				entry.Advice = append(entry.Advice, why.Text)
+			}
 			if entry.Kind == "Service" {
 				entry.Advice = append(entry.Advice, m.set.PodTemplatePositions(entry.Namespace, entry.Name)...)
 			}

@@ -16,6 +16,14 @@ func (m *manifestCluster) suggestReference(entry check.Entry) string {
 	return m.set.Unrendered.SuggestName(entry.Cause)
 }
 
+// suggestDespitePermission is like suggestReference, for a Service that a workload merely has the permission to create.
+func (m *manifestCluster) suggestDespitePermission(entry check.Entry) string {
+	if m.set.Placeholders.UncertaintyReason(entry.Object(), entry.Field, entry.Code, entry.Cause) != "" {
+		return ""
+	}
+	return m.set.Unrendered.SuggestNameDespitePermission(entry.Cause)
+}
+
 // checkMissingGateways looks for routes whose Gateway is not in the files, and adds them to partlyChecked. It returns a
 // finding only if the Gateway's name looks like a typo.
 func (m *manifestCluster) checkMissingGateways(partlyChecked map[model.ObjectRef]bool) (findings []check.Entry) {

@@ -32,7 +32,12 @@ func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 			return report, err
 		}
 		if slices.Contains(perRoot, set) {
+			variants, err := checkVariants(ctx, set, in.Namespace)
+			if err != nil {
+				return report, err
+			}
 			report.Merge(cluster.check(), set.Root)
+			report.Merge(variants, set.Root)
 			if set.Root != "" {
 				report.Roots = append(report.Roots, set.Root)
 			}

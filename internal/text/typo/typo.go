@@ -16,6 +16,9 @@ func IsSimilar(a, b string) bool {
 	return a != b && abs(len(a)-len(b)) <= limit && editDistance(a, b) <= limit
 }
 
+// IsOneEditApart is a stricter IsSimilar, for numbers, of which many are alike.
+func IsOneEditApart(a, b string) bool { return editDistance(a, b) == 1 }
+
 // ContainsWords reports whether name contains every dash-separated word of short, in any order. It finds names to which
 // a Helm chart has added a release name, a chart name or a role.
 func ContainsWords(name, short string) bool {

@@ -128,7 +128,13 @@ func (b *build) describeFailure(err error) document.Diagnostic {
 			Reason:   "kustomize cannot render it without the parts that minato leaves out: " + reason,
 		}
 	}
-	return document.Diagnostic{Position: position, Reason: "kustomize cannot render it: " + reason}
+	// Since it supports image volumes, kustomize fails on the list of volume types in a PodSecurityPolicy.
+	needsOlderKustomize := strings.Contains(reason, "volumes[]/image/reference' of object PodSecurityPolicy")
+	return document.Diagnostic{
+		Position: position,
+		Warning:  needsOlderKustomize,
+		Reason:   "kustomize cannot render it: " + reason,
+	}
 }
 
 // unescapeMessage collapses a message to one line and removes backslashes, which pile up because each level of

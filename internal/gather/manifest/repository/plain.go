@@ -69,12 +69,15 @@ func (r *Repository) standaloneDocuments(s *scanner, file string) []*document.Do
 
 	_, isKustomization := s.kustomizationOutlines[file]
 	switch {
-	case isKustomization:
+	case isKustomization && !s.isTestData(file):
 		warn("no kustomization uses this component")
 	case s.userNamedFiles[file]:
 		return documents
 	case !slices.ContainsFunc(documents, looksLikeObject):
-		r.SkippedFiles = append(r.SkippedFiles, s.displayName(file))
+		// Files such as package.json are plainly no manifests, and not worth a mention.
+		if slices.ContainsFunc(documents, hasTypeField) {
+			r.SkippedFiles = append(r.SkippedFiles, s.displayName(file))
+		}
 	case s.isTestData(file):
 		warn("it looks like the input of a test; name its folder to check it")
 	case s.listedInKustomization[file]:
@@ -117,7 +120,13 @@ func isTestDataDir(dir string) bool {
 }
 
 // looksLikeObject reports whether d looks like a Kubernetes object, even if its apiVersion or kind key is misspelled.
-func looksLikeObject(d *document.Document) bool { return d.IsObject() || d.Mentions("metadata") }
+func looksLikeObject(d *document.Document) bool {
+	return d.IsObject() || (d.Mentions("metadata") && (hasTypeField(d) || d.Header().Metadata.Name != ""))
+}
+
+func hasTypeField(d *document.Document) bool {
+	return d.Mentions("apiVersion") || d.Header().Kind != ""
+}
 
 // belongsToKustomization reports whether a file that no kustomization lists is probably an unused patch or a disabled
 // resource of the nearest kustomization.

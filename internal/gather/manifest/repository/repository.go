@@ -45,7 +45,7 @@ func (in Input) Name() string {
 type Repository struct {
 	// Problems lists the problems that belong to no root.
 	Problems []document.Diagnostic
-	// SkippedFiles lists the files that were found in a directory but contain no manifest.
+	// SkippedFiles lists the files that were found in a directory and resemble a manifest, but contain none.
 	SkippedFiles []string
 
 	roots          []*Root
@@ -62,6 +62,9 @@ func Read(in Input) (*Repository, error) {
 
 	r := &Repository{plainManifests: &Root{}}
 	for _, e := range s.findEntries() {
+		if e.isKustomization && !s.userNamedFiles[e.files[0]] && s.isTestData(e.files[0]) {
+			continue
+		}
 		// Skip an entry point that an earlier one has deployed, unless the user named that kustomization explicitly.
 		if !s.deployedPaths[e.files[0]] || (e.isKustomization && s.paths[e.inputPathIndex].isKustomization) {
 			r.roots = append(r.roots, deployEntry(s, e)...)

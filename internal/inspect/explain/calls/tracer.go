@@ -141,12 +141,18 @@ func (t tracer) diagnoseCall(traced *tracedCall, call facts.Call, result *explai
 		func(b explain.Backend) bool { return b.Pod != "" })
 
 	switch result.Code {
-	case model.NameMissing, model.NameOutside, model.AddressUnused, model.NameOverridden:
+	case model.NameMissing:
+		first, _, _ := strings.Cut(call.Host, ".")
+		traced.isLikelyMistake = result.AbbreviatesService && first != traced.Name
+	case model.NameOutside, model.AddressUnused, model.NameOverridden:
 	case model.NameMistaken:
 		// A setting with the workload's own name usually tells the program who it is, and is never called.
 		first, _, _ := strings.Cut(call.Host, ".")
 		traced.isLikelyMistake = first != traced.Name
-	case model.DNSUnused, model.PortMissing, model.PolicyMismatch, model.NamespaceLabelMissing,
+	case model.PortMissing:
+		// A workload's own URL without a port is usually only displayed, or stands for its address behind a proxy.
+		traced.isLikelyMistake = !callsItself || call.PortSetting != facts.Setting{}
+	case model.DNSUnused, model.PolicyMismatch, model.NamespaceLabelMissing,
 		model.SourceDenied, model.SettingIgnored:
 		traced.isLikelyMistake = true
 	case model.PolicyBlocks, model.PolicyBlocksDNS:

@@ -88,17 +88,11 @@ func (c *Cluster) InspectPodPort(pod *model.Pod, addr netip.AddrPort, protocol m
 	return state
 }
 
-// healthPorts are known to serve only health checks and metrics.
-var healthPorts = []uint16{8081, 8181, 9090, 9091, 9440, 10254, 15020, 15021}
-
-// commonWebPorts are frequent application defaults, which people copy from one manifest to the next.
-var commonWebPorts = []uint16{80, 3000, 5000, 8000, 8080}
-
 // portStateFromProbes suspects a wrong targetPort if all of the pod's probes go to a different port, which neither the
 // pod nor the Service declares. Many pods have a separate port for health checks, so the doubt is weak unless the
 // probes request "/" or the pod declares no ports.
 func portStateFromProbes(s *model.Service, p *model.Pod, port uint16) (state PortState) {
-	if s == nil || len(p.Probes) == 0 || len(p.Containers) == 0 || !slices.Contains(commonWebPorts, port) {
+	if s == nil || len(p.Probes) == 0 || len(p.Containers) == 0 || !model.IsCommonWebPort(port) {
 		return state
 	}
 
@@ -113,11 +107,11 @@ func portStateFromProbes(s *model.Service, p *model.Pod, port uint16) (state Por
 
 	// The different port is expected if the pod declares it, the Service targets it, or it is a common health check port.
 	declared := slices.ContainsFunc(p.Ports, func(c model.Port) bool { return c.Port == probed })
-	if probed == port || declared || len(servicePortsForTarget(s, probed)) > 0 || slices.Contains(healthPorts, probed) {
+	if probed == port || declared || len(servicePortsForTarget(s, probed)) > 0 || model.IsHealthPort(probed) {
 		return state
 	}
 
-	isSimpleApp := len(p.Containers) == 1 && len(s.Ports) == 1 && slices.Contains(commonWebPorts, probed)
+	isSimpleApp := len(p.Containers) == 1 && len(s.Ports) == 1 && model.IsCommonWebPort(probed)
 	return PortState{
 		ProbesUseOtherPort:   true,
 		MayBeHealthCheckPort: !isSimpleApp || (!probesRootPath && len(p.Ports) > 0),
@@ -270,6 +264,9 @@ func (p PortState) BindAddrFix() string {
 // Advice says what to change in the Service or the pods.
 func (pc *PortCheck) Advice() string {
 	alternativePorts := pc.FirstSuspect.sortedAlternativePorts()
+	if pc.FirstSuspect.PortNotDeclared && pc.Service != nil {
+		alternativePorts = pc.likelyTargetNumbers()
+	}
 	suggestedPort := "the port at which the program listens"
 	if len(alternativePorts) == 1 && alternativePorts[0] != pc.Port {
 		suggestedPort = fmt.Sprint(alternativePorts[0])
@@ -296,6 +293,9 @@ func (pc *PortCheck) Advice() string {
 		return fmt.Sprintf("selector %s also matches %s: if it does not belong to the Service, add a label that it lacks "+
 			"to the selector",
 			pc.Service.Selector, cmp.Or(p.Owner, "pod "+p.Name))
+	case pc.MayOnlyLackDeclaration():
+		return fmt.Sprintf("declare port %d in the pod if the program listens there, or correct targetPort of Service %s",
+			pc.Port, pc.Service.Name)
 	case pc.alternativeServicePort != "":
 		return fmt.Sprintf("turn on port %d in the program's settings; or, if its port %s is meant, use %s",
 			pc.Port, suggestedPort,

@@ -51,6 +51,8 @@ type Entry struct {
 
 	Cause model.ObjectRef `json:"-"` // the object at fault, such as a missing Service; may be zero
 	Call  *Call           `json:"-"` // set only for a finding about a Call
+	// LacksEvidence is true if nothing else points to a mistake. For manifests, such a finding is only a note.
+	LacksEvidence bool `json:"-"`
 	// RootCause is set if Reason is only a symptom. Advice contains the same text, with the cause and its fix joined.
 	RootCause model.Finding `json:"-"`
 }

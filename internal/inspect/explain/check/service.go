@@ -168,8 +168,9 @@ func (c *serviceCheck) checkPort(s *model.Service, index int) {
 		if s.Headless {
 			advice = append(advice, "a headless Service does not translate ports, so clients must use the port of the pods")
 		}
-		c.addFinding(portCheck.Code(), brokenOrDoubtful(portCheck.FirstSuspect.RefusalReason != ""), "Service", s.Name,
-			field, name+": "+portCheck.Problem(), advice...)
+		severity := brokenOrDoubtful(portCheck.FirstSuspect.RefusalReason != "")
+		entry := c.addFinding(portCheck.Code(), severity, "Service", s.Name, field, name+": "+portCheck.Problem(), advice...)
+		entry.LacksEvidence = portCheck.MayOnlyLackDeclaration()
 	}
 }
 

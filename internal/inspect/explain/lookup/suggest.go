@@ -116,7 +116,7 @@ func (sg suggester) reserveSearchBudget(namespace string) bool {
 // name has the requested port, the name counts as a typo (NameMistaken) rather than as missing.
 func (sg suggester) suggestServices(namespace, intended string) {
 	intended, _, _ = strings.Cut(intended, ".")
-	var names, similar []string
+	var names, similar, longer []string
 	for s := range sg.Snapshot.ServicesInNamespace(namespace) {
 		name := s.Name.Name
 		names = append(names, name)
@@ -127,7 +127,14 @@ func (sg suggester) suggestServices(namespace, intended string) {
 			if hasPort && sg.result.Code == model.NameMissing {
 				sg.result.Code = model.NameMistaken
 			}
+		} else if name != intended && typo.Abbreviates(intended, name) && sg.hasRequestedPort(s) {
+			longer = append(longer, name) // "cartservice" for "cart"
 		}
+	}
+
+	if len(similar) == 0 && len(longer) > 0 {
+		similar = longer
+		sg.result.AbbreviatesService = explain.ParsePort(sg.to.Port) != 0
 	}
 
 	if len(similar) > 0 {
