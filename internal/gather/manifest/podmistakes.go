@@ -196,6 +196,12 @@ func (c *podCheck) checkReadinessProbes() {
 // isEasilyMistaken reports whether an undeclared port is probably a slip, and not a separate port for health checks. It
 // may be a common default, a port of the pod's Service, or a typo of a declared port.
 func (c *podCheck) isEasilyMistaken(number int32) bool {
+	// A pod that declares only its metrics has no other port that the probe may have meant.
+	isForClients := func(p corev1.ContainerPort) bool { return !model.IsMonitoringName(p.Name) }
+	if !slices.ContainsFunc(c.containerPorts(), isForClients) {
+		return false
+	}
+
 	selectsPod := func(svc *corev1.Service) bool { return slices.Contains(c.services, svc) }
 	isSimilar := func(p corev1.ContainerPort) bool {
 		isNext := number == p.ContainerPort+1 // a usual choice for an admin port
