@@ -115,6 +115,15 @@ const (
 	NotDeployed       Code = "NotDeployed"
 )
 
+// Codes for the effects of a change, which `explain --base` reports.
+const (
+	ProtectionLost      Code = "ProtectionLost"
+	NoLongerChecked     Code = "NoLongerChecked"
+	ExposureAdded       Code = "ExposureAdded"
+	ExposureRemoved     Code = "ExposureRemoved"
+	ReachabilityChanged Code = "ReachabilityChanged"
+)
+
 // Codes for the parts of a connection that `explain` has not checked.
 const (
 	Unchecked       Code = "Unchecked"

@@ -139,6 +139,13 @@ func CodeTable() []CodeGroup {
 			{VariableUndefined, 0, "no source of Flux's postBuild defines a variable"},
 			{NotDeployed, 0, "Argo CD excludes objects of this kind by default"},
 		}},
+		{"Changes, with --base", []CodeDoc{
+			{ProtectionLost, 0, "a URL or a Service has lost an allowlist, a login or TLS"},
+			{NoLongerChecked, 0, "a call or a Service worked, and the files no longer show whether it does"},
+			{ExposureAdded, 0, "more clients outside the cluster can reach a URL or a Service"},
+			{ExposureRemoved, 0, "a URL or a Service is no longer reachable from outside"},
+			{ReachabilityChanged, 0, "policies now block or allow connections from workloads to a Service"},
+		}},
 		{"Parts of a connection that `explain` has not checked", []CodeDoc{
 			{Unchecked, 0, "anything that only a real connection would show"},
 			{UncheckedPath, 0, "whether the backend serves the path with its prefix"},

@@ -24,7 +24,7 @@ type explainFlags struct {
 	query                   explain.Query
 	checkAll, allNamespaces bool
 	strict, listCalls       bool
-	output                  string
+	output, base            string
 	files                   manifestFlags
 	ignoredFindings         []check.IgnoreRule
 	target                  Target
@@ -47,14 +47,15 @@ func explainCommand(o *Options) *cobra.Command {
 			"Exit code 0: delivered; 3: refused; 4: dropped; 5: no such name.\n" +
 			"With --strict, exit code 6: the answer is not certain.\n" +
 			"With --all, there is no DEST. Exit code 0: nothing found; 3: something is broken; 6: there\n" +
-			"are warnings. Advisory findings, such as those about the calls of workloads, count only with --strict.",
+			"are warnings. Advisory findings, such as those about the calls of workloads, count only with --strict\n" +
+			"or --base.",
 		Example: "  minato explain nginx:80 --from pod/default/debugger\n  minato explain 172.30.0.11:30080 --from lan\n" +
 			"  minato explain https://shop.example.com/cart --from lan\n" +
 			"  minato explain web.shop:80 --from deploy/cart -n shop --context production\n  minato explain --all -A\n" +
 			"  minato explain --all -f . --strict -o github\n  minato explain --all -k overlays/prod\n" +
-			"  minato explain --all -f . --helm --helm-download",
+			"  minato explain --all -f . --helm --helm-download\n  minato explain --all -f . --base ../main -o markdown",
 		RunE: func(c *cobra.Command, args []string) error {
-			if err := cmp.Or(e.parseArgs(args), e.probe.validate(c)); err != nil {
+			if err := cmp.Or(e.parseArgs(args), e.validateBase(c), e.probe.validate(c)); err != nil {
 				return UsageError(err)
 			}
 
@@ -95,6 +96,8 @@ func explainCommand(o *Options) *cobra.Command {
 		"exit with code 6 if the answer is not certain or, with --all, also for advisory findings")
 	c.Flags().BoolVarP(&e.allNamespaces, "all-namespaces", "A", false, "check all namespaces; implies --all")
 	e.files.addFlags(c)
+	c.Flags().StringVar(&e.base, "base", "",
+		"with --all and -f or -k, report only what has changed since the older checkout at this `path`")
 	c.Flags().Var(ListValue(&e.ignoredFindings, check.ParseIgnoreRule), "ignore",
 		"with --all, accept the findings with this `code`: CODE, CODE=NAMESPACE/NAME or CODE=PATH; may be repeated")
 	c.Flags().StringVar(&q.From, "from", "",
@@ -107,7 +110,7 @@ func explainCommand(o *Options) *cobra.Command {
 	e.probe.addFlags(c)
 	e.text.addVerboseFlag(c, "on a terminal, show every step in full; with --all, list what was not checked")
 	o.AddTargetFlags(c, &e.target, "explain")
-	AddOutputFlag(c, &e.output, "text", "json", "yaml", outputSARIF, outputGitHub)
+	AddOutputFlag(c, &e.output, "text", "json", "yaml", outputSARIF, outputGitHub, outputMarkdown)
 	return c
 }
 
@@ -121,6 +124,8 @@ func (e *explainFlags) parseArgs(args []string) error {
 		return fmt.Errorf("explain takes one destination, but got %d: %s", len(args), strings.Join(args, " "))
 	case !e.checkAll && (len(e.ignoredFindings) > 0 || e.output == outputSARIF || e.output == outputGitHub):
 		return errors.New("--ignore, -o sarif and -o github are for findings, so they need --all")
+	case !e.checkAll && e.output == outputMarkdown:
+		return errors.New("-o markdown is for findings, so it needs --all")
 	case !e.checkAll && len(args) == 0:
 		return errors.New("explain needs a destination, such as web:80, or --all to check every Service")
 	case !e.checkAll:

@@ -9,6 +9,19 @@ import (
 	"minato/internal/inspect/remote"
 )
 
+// validateBase rejects a --base that would be ignored. An empty one is usually an unset variable of a CI job.
+func (e *explainFlags) validateBase(c *cobra.Command) error {
+	switch {
+	case !c.Flags().Changed("base"):
+		return nil
+	case e.base == "":
+		return errors.New("--base takes the path of an older checkout, but is empty")
+	case !e.checkAll || !e.files.hasInput():
+		return errors.New("--base compares two checkouts, so it needs --all, and -f or -k")
+	}
+	return nil
+}
+
 // explainFromFiles runs explain on manifests instead of a cluster. It reads no kubeconfig, so that the result is the
 // same on every machine.
 func (e *explainFlags) explainFromFiles(c *cobra.Command) error {
@@ -20,6 +33,13 @@ func (e *explainFlags) explainFromFiles(c *cobra.Command) error {
 	}
 
 	input := e.files.buildInput(c, e.query.Namespace)
+	if e.base != "" {
+		report, err := remote.CompareFiles(c.Context(), input, e.base)
+		if err != nil {
+			return err
+		}
+		return e.printReport(c, report)
+	}
 	if e.checkAll {
 		report, err := remote.CheckFiles(c.Context(), input)
 		if err != nil {

@@ -17,8 +17,9 @@ import (
 
 // Output formats that only `explain --all` supports.
 const (
-	outputSARIF  = "sarif"
-	outputGitHub = "github"
+	outputSARIF    = "sarif"
+	outputGitHub   = "github"
+	outputMarkdown = "markdown"
 )
 
 // checkInstance runs `explain --all` against the running instance. It requests JSON and formats the report locally, so
@@ -49,7 +50,7 @@ func (e *explainFlags) printReport(c *cobra.Command, report check.Report) error 
 		report.Calls = nil
 	}
 
-	// printResult has no SARIF or GitHub format. For these, select the text format and replace its write function.
+	// printResult has no formats for CI systems. For these, select the text format and replace its write function.
 	output := e.output
 	writeText := e.text.writeReport
 	switch output {
@@ -61,6 +62,9 @@ func (e *explainFlags) printReport(c *cobra.Command, report check.Report) error 
 	case outputGitHub:
 		output = controlsocket.OutputText
 		writeText = printer.WriteGitHub
+	case outputMarkdown:
+		output = controlsocket.OutputText
+		writeText = printer.WriteMarkdown
 	}
 	return printResult(c.OutOrStdout(), output, report, writeText, report.ExitCode(e.strict))
 }

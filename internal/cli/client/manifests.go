@@ -30,6 +30,8 @@ func (m *manifestFlags) addFlags(c *cobra.Command) {
 		"read the manifests of this `file`, directory or repository instead of a cluster; - is stdin; may be repeated")
 	c.Flags().StringArrayVarP(&m.Kustomizations, "kustomize", "k", nil,
 		"render the kustomization of this `directory`, and read that instead of a cluster; may be repeated")
+	c.Flags().StringArrayVar(&m.Exclude, "exclude", nil,
+		"with -f, skip the files and directories that match this `pattern`, such as examples or 'apps/*/test'; may be repeated")
 	c.Flags().BoolVarP(&m.recursive, "recursive", "R", true, "with -f, also read subdirectories")
 	c.Flags().BoolVar(&m.helm, "helm", false, "with -f or -k, render charts with the helm binary")
 	c.Flags().StringSliceVar(&m.chartHosts, "helm-download", nil,
@@ -40,12 +42,16 @@ func (m *manifestFlags) addFlags(c *cobra.Command) {
 	c.PreRunE = func(c *cobra.Command, _ []string) error { return m.setUpHelm(c) }
 }
 
-// setUpHelm validates the Helm flags, and creates the chart renderer if they ask for one.
+// setUpHelm validates the flags, and creates the chart renderer if they ask for one.
 func (m *manifestFlags) setUpHelm(c *cobra.Command) (err error) {
 	useHelm := m.helm || c.Flags().Changed("helm-download")
 	// EKS and GKE report versions with a trailing "+".
 	version, versionErr := semver.NewVersion(strings.TrimSuffix(m.kubeVersion, "+"))
 	switch {
+	case len(m.Exclude) > 0 && !m.hasInput():
+		return UsageError(errors.New("--exclude is for manifests, so it needs -f or -k"))
+	case slices.Contains(m.Exclude, ""):
+		return UsageError(errors.New("--exclude takes a path or a pattern, as in --exclude examples"))
 	case !useHelm && c.Flags().Changed("kube-version"):
 		return UsageError(errors.New("--kube-version is for charts, so it needs --helm"))
 	case !useHelm:

@@ -18,6 +18,9 @@ import (
 // Input lists the files and directories to read.
 type Input = repository.Input
 
+// ErrNoObjects means that the input has neither objects nor problems.
+var ErrNoObjects = errors.New("no Kubernetes object")
+
 // ReadPerRoot returns one Set for each root. Errors within files are reported as Problems; those that belong to no root
 // go into the first Set. It returns an error if a path is unreadable, a limit is exceeded, or the input has neither
 // objects nor problems.
@@ -96,7 +99,7 @@ func readSets(in Input, repo *repository.Repository, clusters []*repository.Root
 	}
 
 	if !slices.ContainsFunc(sets, func(s *Set) bool { return s.objectCount+len(s.Problems) > 0 }) {
-		return nil, errors.New("no Kubernetes object in " + in.Name())
+		return nil, fmt.Errorf("%w in %s", ErrNoObjects, in.Name())
 	}
 	return sets, nil
 }

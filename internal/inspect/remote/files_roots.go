@@ -16,6 +16,14 @@ import (
 // Argo CD object) separately, and reports a mistake in a shared base only once. Workloads often call Services of
 // another root, so their calls are checked with all compatible roots merged.
 func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
+	return checkRoots(ctx, in, func(*manifestCluster, check.Report, bool) {})
+}
+
+// checkRoots implements CheckFiles. It also passes each partial report to visit. isMerged is true for a report about
+// the calls of merged roots.
+func checkRoots(
+	ctx context.Context, in manifest.Input, visit func(c *manifestCluster, part check.Report, isMerged bool),
+) (check.Report, error) {
 	perRoot, merged, err := manifest.ReadPerRootAndMerged(in)
 	if err != nil {
 		return check.Report{}, err
@@ -36,14 +44,21 @@ func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 			if err != nil {
 				return report, err
 			}
-			report.Merge(cluster.check(), set.Root)
+
+			part := cluster.check()
+			report.Merge(part, set.Root)
 			report.Merge(variants, set.Root)
+
+			part.Merge(variants, "")
+			visit(cluster, part, false)
 			if set.Root != "" {
 				report.Roots = append(report.Roots, set.Root)
 			}
 		}
 		if slices.Contains(merged, set) {
-			report.Merge(cluster.checkCalls(), set.Root)
+			part := cluster.checkCalls()
+			visit(cluster, part, true)
+			report.Merge(part, set.Root)
 		}
 	}
 

@@ -246,7 +246,7 @@ func (c *cleaner) loadPluginConfigs(entry string) (configs []*document.Document)
 	files := []string{resolvePath(c.dir, entry)}
 	// The entry is often a directory whose kustomization only lists the configuration files.
 	if file := FindFile(files[0]); file != "" && c.isInRepository(file) {
-		files = ReadOutline(file).Dependencies
+		files = ReadOutline(c.Tree, file).Dependencies
 		c.Files = append(c.Files, file)
 	}
 

@@ -148,7 +148,9 @@ func (b *build) readText(path string) ([]byte, error) {
 	return text, err
 }
 
-func (b *build) isInRepository(path string) bool { return document.IsSafeToRead(b.repoRoot, path) }
+func (b *build) isInRepository(path string) bool {
+	return document.IsSafeToRead(b.repoRoot, path) && !b.Tree.Hides(path)
+}
 
 // serveKustomization cleans k and returns it as the content of path. doc is the kustomization as written, or nil if it
 // is generated. isTarget is true for the top-level kustomization.

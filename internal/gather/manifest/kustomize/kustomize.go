@@ -46,6 +46,8 @@ type Target struct {
 	Helm *helm.Renderer
 	// RootDir limits which files may be read if Dir is not in a git repository. It is set only when Helm is used.
 	RootDir string
+	// Tree limits which files may be read when two checkouts are compared. It may be zero.
+	Tree document.Tree
 	// Edit modifies the kustomization before rendering, as Flux and Argo CD do. It may be nil.
 	Edit func(*Kustomization)
 	// DisplayName converts an absolute path to the form shown in messages.
@@ -97,8 +99,8 @@ type Outline struct {
 }
 
 // ReadOutline returns the outline of a kustomization file. It ignores errors and returns whatever it could parse.
-func ReadOutline(file string) (outline Outline) {
-	if !document.IsSafeToRead(document.GitRoot(file), file) {
+func ReadOutline(tree document.Tree, file string) (outline Outline) {
+	if !tree.Contains(file) {
 		return outline
 	}
 
@@ -157,7 +159,7 @@ func newBuild(t Target) *build {
 	return &build{
 		FileSystem:           filesys.MakeFsOnDisk(),
 		Target:               t,
-		repoRoot:             cmp.Or(document.GitRoot(t.Dir), t.RootDir),
+		repoRoot:             cmp.Or(t.Tree.Root(t.Dir), t.RootDir),
 		inMemoryFiles:        map[string][]byte{},
 		generatorFiles:       map[string]bool{},
 		documentsByFile:      map[string][]*document.Document{},

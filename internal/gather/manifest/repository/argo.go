@@ -97,7 +97,7 @@ func applicationDeployers(value []byte, origin *deployerFile) (deployers []deplo
 			field = fmt.Sprintf("spec.sources[%d]", i)
 		}
 
-		dir := origin.resolveDir(s.Path, s.isClonedAt)
+		dir := origin.resolveDir(s.Path, func(top string) bool { return s.isClonedAt(origin.tree, top) })
 		isRemoteChart := s.Chart != "" || (strings.HasPrefix(s.RepoURL, "oci://") && path.Clean(s.Path) == ".")
 		hasHelmOptions := bytes.Contains(rawSource, []byte(`"helm":`))
 		switch {
@@ -118,7 +118,11 @@ func applicationDeployers(value []byte, origin *deployerFile) (deployers []deplo
 }
 
 // isClonedAt reports whether the directory top looks like a clone of the source's repository.
-func (s argoSource) isClonedAt(top string) bool {
+func (s argoSource) isClonedAt(tree document.Tree, top string) bool {
+	if top == tree.Top && tree.Clone != "" {
+		top = tree.Clone
+	}
+
 	name := strings.TrimSuffix(path.Base(s.RepoURL), ".git")
 	config, _ := os.ReadFile(filepath.Join(top, ".git", "config")) // if it is missing, only the directory name counts
 	remoteURL := regexp.MustCompile(`(?m)/` + regexp.QuoteMeta(name) + `(\.git)?/?$`)

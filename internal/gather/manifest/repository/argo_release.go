@@ -110,7 +110,7 @@ func resolveValuesFile(entry, chartDir string, origin *deployerFile) string {
 func isLocalValuesSource(application []byte, entry string, origin *deployerFile) bool {
 	for _, written := range document.DecodeLenient[argoApplication](application).Spec.Sources {
 		if s := document.DecodeLenient[argoSource](written); strings.HasPrefix(entry, "$"+s.Ref+"/") {
-			return s.isClonedAt(origin.allowedDir())
+			return s.isClonedAt(origin.tree, origin.allowedDir())
 		}
 	}
 	return false

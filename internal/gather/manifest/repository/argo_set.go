@@ -218,7 +218,7 @@ func (s argoApplicationSet) generateFromFiles(
 			continue
 		}
 		// Walk all of top only if it is the git root, and not just a guess at the repository's root.
-		if start == top && top != document.GitRoot(origin.file) {
+		if start == top && top != origin.tree.Root(origin.file) {
 			continue
 		}
 

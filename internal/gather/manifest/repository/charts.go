@@ -158,7 +158,7 @@ func (s *scanner) userNamedValuesFiles() (files []string) {
 // allowedDir returns the directory that a chart's symlinks and values files must stay within.
 func (p *deployerFile) allowedDir() string {
 	tops := append([]string{filepath.Dir(p.file)}, p.candidateRepoDirs()...)
-	return cmp.Or(document.GitRoot(p.file), tops[len(tops)-1])
+	return cmp.Or(p.tree.Root(p.file), tops[len(tops)-1])
 }
 
 // renderCharts renders the Helm releases found among plain manifests and adds their objects to r. It returns new roots

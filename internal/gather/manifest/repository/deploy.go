@@ -82,7 +82,7 @@ func (p *deployerFile) candidateRepoDirs() (roots []string) {
 		return nil
 	}
 
-	gitRoot := document.GitRoot(p.file)
+	gitRoot := p.tree.Root(p.file)
 	if gitRoot != "" {
 		roots = append(roots, gitRoot)
 	}
@@ -110,8 +110,8 @@ func (p *deployerFile) resolveDir(path string, isLocalSource func(top string) bo
 	path = filepath.Clean("./" + path)
 	for _, top := range p.candidateRepoDirs() {
 		dir := realPath(filepath.Join(top, path))
-		boundary := cmp.Or(document.GitRoot(p.file), top)
-		isUsable := document.IsSafeToRead(boundary, dir) && document.IsDir(dir)
+		boundary := cmp.Or(p.tree.Root(p.file), top)
+		isUsable := document.IsSafeToRead(boundary, dir) && !p.tree.Hides(dir) && document.IsDir(dir)
 		if isUsable && (path != "." || isLocalSource(top)) {
 			return dir
 		}
@@ -296,6 +296,7 @@ func (d *deployment) followDeployer(next deployer) {
 func (d *deployment) renderDir(dep deployer) (docs []*document.Document) {
 	root := d.ensureRoot(dep.targetCluster)
 	target := kustomize.Target{Dir: dep.dir, Edit: dep.editKustomization, DisplayName: d.displayName, Helm: d.helm}
+	target.Tree = d.tree
 	if d.helm != nil {
 		origin := &deployerFile{d.scanner, filepath.Join(dep.dir, helm.ChartFile)}
 		target.RootDir = origin.allowedDir()
@@ -368,7 +369,7 @@ func hasJsonnet(dir string) bool {
 
 func hasKustomization(dir string) bool {
 	file := kustomize.FindFile(dir)
-	return file != "" && !kustomize.ReadOutline(file).IsOtherKind
+	return file != "" && !kustomize.ReadOutline(document.Tree{}, file).IsOtherKind
 }
 
 func (d *deployment) markDeployed(file string, dep deployer) {
@@ -404,11 +405,11 @@ func (d *deployment) listManifests(dep deployer) []string {
 		}
 
 		relPath := filepath.ToSlash(strings.TrimPrefix(file, dep.dir+string(filepath.Separator)))
-		if entry.IsDir() && dep.skipsDir(file, relPath) {
+		if entry.IsDir() && (dep.skipsDir(file, relPath) || file == d.tree.Hidden) {
 			return fs.SkipDir
 		}
 		if entry.IsDir() && !dep.isArgoCD() && hasKustomization(file) {
-			if !kustomize.ReadOutline(kustomize.FindFile(file)).IsComponent {
+			if !kustomize.ReadOutline(d.tree, kustomize.FindFile(file)).IsComponent {
 				manifests = append(manifests, file)
 			}
 			return fs.SkipDir

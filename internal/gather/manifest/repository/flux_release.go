@@ -109,7 +109,7 @@ func (s fluxRelease) findChart(rel *helm.Release, d *deployment, origin *deploye
 		isThisRepository := ref.Name == "flux-system"
 		dir := origin.resolveDir(chart.Chart, func(string) bool { return isThisRepository })
 		if dir == "" || !helm.IsChart(dir) {
-			if isThisRepository && document.GitRoot(origin.file) != "" {
+			if isThisRepository && origin.tree.Root(origin.file) != "" {
 				rel.Failf("this repository has no chart at %s", chart.Chart)
 				return rel.Err
 			}

@@ -30,6 +30,10 @@ type Input struct {
 	Namespace string
 	// Helm renders charts. If it is nil, charts are skipped.
 	Helm *helm.Renderer
+	// Exclude lists patterns for files and directories to skip. They are still read if a root refers to them.
+	Exclude []string
+	// Tree confines the input to one checkout. It may be zero.
+	Tree document.Tree
 }
 
 // Name returns the input paths as a comma-separated list, for messages.

@@ -22,6 +22,8 @@ import (
 // scanner finds and caches the files of an Input. Its paths are absolute, with symlinks to directories resolved.
 type scanner struct {
 	cwd                   string
+	tree                  document.Tree
+	isExcluded            func(inputDir, path string) bool
 	paths                 []inputPath
 	userNamedFiles        map[string]bool              // files that the user named explicitly
 	kustomizationOutlines map[string]kustomize.Outline // by kustomization file
@@ -62,6 +64,8 @@ func newScanner(in Input) (*scanner, error) {
 		deployedBy:            map[string]string{},
 		listedInKustomization: map[string]bool{},
 		cwd:                   realPath("."),
+		tree:                  in.Tree,
+		isExcluded:            newExcludeFilter(in.Exclude),
 		helm:                  in.Helm,
 		namespace:             cmp.Or(in.Namespace, "default"),
 	}
@@ -103,6 +107,8 @@ func (s *scanner) addPath(typed string, in Input) error {
 		return fmt.Errorf("%s is an archive; unpack it, and name its folder together with --helm", typed)
 	case document.IsInGitDir(realPath(typed)):
 		return fmt.Errorf("%s leads into .git, which has no manifests", typed)
+	case s.isExcluded(s.cwd, realPath(typed)):
+		return nil
 	case document.IsDir(typed):
 		s.paths = append(s.paths, inputPath{asTyped: filepath.Clean(typed), resolved: realPath(typed)})
 		return s.walkDir(&s.paths[len(s.paths)-1], in.NonRecursive)
@@ -181,6 +187,10 @@ func (s *scanner) walkDir(p *inputPath, nonRecursive bool) error {
 			return fmt.Errorf("read manifests: %w", err)
 		case e.IsDir() && file != p.resolved && (nonRecursive || isIgnoredDir(parent, name)):
 			return fs.SkipDir
+		case file == s.tree.Hidden || s.isExcluded(p.resolved, file):
+			if e.IsDir() {
+				return fs.SkipDir
+			}
 		case name == helm.ChartFile:
 			s.charts = append(s.charts, entryPoint{files: []string{file}, isChart: true, inputPathIndex: len(s.paths) - 1})
 		case e.IsDir() || name[0] == '.' || (!HasManifestName(name) && !kustomize.IsKustomizationFile(name)):
@@ -216,7 +226,7 @@ func (s *scanner) recordKustomization(file string) bool {
 	if !kustomize.IsKustomizationFile(file) {
 		return false
 	}
-	outline := kustomize.ReadOutline(file)
+	outline := kustomize.ReadOutline(s.tree, file)
 	if outline.IsOtherKind {
 		return false
 	}
@@ -259,7 +269,7 @@ func (s *scanner) loadDocuments(file string) []*document.Document {
 
 	name := s.displayName(file)
 	s.documentsByFile[file] = nil
-	if !document.IsSafeToRead(document.GitRoot(file), file) {
+	if !s.tree.Contains(file) {
 		s.problems = append(s.problems, document.Diagnostic{
 			Position: document.Position{File: name},
 			Warning:  true,

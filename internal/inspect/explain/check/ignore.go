@@ -62,7 +62,8 @@ func (r *Report) Ignore(exceptions []IgnoreRule) {
 		return slices.ContainsFunc(exceptions, func(e IgnoreRule) bool { return e.covers(f) })
 	})
 	for _, e := range exceptions {
-		if !slices.ContainsFunc(r.Ignored, e.covers) {
+		coversOld := r.Base != nil && slices.ContainsFunc(r.Base.OldEntries, e.covers)
+		if !coversOld && !slices.ContainsFunc(r.Ignored, e.covers) {
 			r.UnusedIgnoreRules = append(r.UnusedIgnoreRules, e.String())
 		}
 	}

@@ -118,6 +118,8 @@ type Report struct {
 	NumPartlyChecked int `json:"checkedInPart,omitempty"`
 	// NumNotRendered counts the charts, remote bases and other sources that were skipped.
 	NumNotRendered int `json:"notRendered,omitempty"`
+	// Base is set if the report lists only what has changed since an older checkout.
+	Base *Comparison `json:"base,omitempty"`
 }
 
 // AllErrors returns r.Errors as entries. An error that is not about a manifest becomes an entry with only a Reason.
@@ -201,10 +203,11 @@ func (f Entry) isDuplicateOf(earlier Entry) bool {
 }
 
 // ExitCode returns the exit code of `minato explain --all`. Advisory findings count only if strict is set. So do those
-// about a Call, because the workload may never use the address that it is configured with.
+// about a Call, because the workload may never use the address that it is configured with. In a comparison, all
+// findings count.
 func (r Report) ExitCode(strict bool) int {
 	counted := slices.DeleteFunc(slices.Clone(r.Findings), func(f Entry) bool {
-		return !strict && (f.IsAdvisory || f.Setting != "")
+		return !strict && r.Base == nil && (f.IsAdvisory || f.Setting != "")
 	})
 
 	switch {

@@ -70,6 +70,20 @@ func summarizeUnchecked(remarks []string) []string {
 	return []string{plural.Count(len(remarks), "thing") + "; -v lists them"}
 }
 
+func formatComparison(c *check.Comparison) string {
+	text := fmt.Sprintf("compared with %s: %s, %d fixed", c.Path, plural.Count(c.NumOld, "old finding"), c.NumFixed)
+	if c.NumOldErrors > 0 {
+		text += ", " + plural.Count(c.NumOldErrors, "old error")
+	}
+	if c.NumOldUnchecked > 0 {
+		text += fmt.Sprintf(", %d not checked in either", c.NumOldUnchecked)
+	}
+	if c.IsEmpty {
+		text += "; it has none of these manifests"
+	}
+	return text
+}
+
 func formatCall(c *check.Call) string {
 	verdict := string(c.Verdict)
 	if !c.Certain {
@@ -101,6 +115,10 @@ func summaryLines(r check.Report) []string {
 	}
 
 	otherCounts += model.PrefixIfNotEmpty(" in namespace ", r.Namespace)
+	if r.Base != nil {
+		otherCounts += "; new"
+	}
+
 	lines := []string{fmt.Sprintf("%s%s: %d broken, %s", plural.Count(r.Services, "Service"), otherCounts,
 		r.Count(check.Broken), plural.Count(r.Count(check.Doubtful), "warning"))}
 	if len(r.Errors) > 0 {
@@ -108,6 +126,9 @@ func summaryLines(r check.Report) []string {
 	}
 	if len(r.Ignored) > 0 {
 		lines[0] += fmt.Sprint(", ", len(r.Ignored), " ignored")
+	}
+	if r.Base != nil {
+		lines = append(lines, formatComparison(r.Base))
 	}
 	if len(r.Roots) > 0 {
 		lines = append(lines, "in "+plural.Count(len(r.Roots), "root")+": "+plural.List(r.Roots, 3))
