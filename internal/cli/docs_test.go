@@ -114,7 +114,7 @@ func TestCLIPageHasExactlyTheExitCodes(t *testing.T) {
 	for _, v := range []explain.Verdict{explain.Delivered, explain.Refused, explain.Dropped, explain.NoSuchName} {
 		want[v.ExitCode()] = "`explain`: " + string(v)
 	}
-	want[check.Report{Findings: []check.Entry{{Severity: check.Doubtful}}}.ExitCode(false)] = "doubtful"
+	want[check.Report{Findings: []check.Entry{{Severity: check.Doubtful}}}.ExitCode(false)] = "warnings"
 	if len(said) != len(want) {
 		t.Errorf("the table has %d codes, want %d", len(said), len(want))
 	}
