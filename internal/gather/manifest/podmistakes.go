@@ -79,6 +79,7 @@ func (s *Set) PodMistakes() (mistakes []PodMistake) {
 			c.checkReadinessProbes()
 			c.checkLoopbacks()
 			c.checkServiceName()
+			c.checkStreams()
 			mistakes = append(mistakes, c.mistakes...)
 		}
 	}

@@ -78,6 +78,14 @@ func (c *comparison) compareCalls(cluster *Cluster, entries []check.Entry) {
 			entries[i].Severity = check.Broken
 			entries[i].Reason += "; this call worked before"
 		}
+
+		// The new name may belong to a Service outside the files, so it is only a warning.
+		if entry.Call != nil && entries[i].Severity == check.Note && entry.Code == model.NameMissing {
+			if old := c.replacedAddress(entry.Call, cluster.Root); old != "" {
+				entries[i].Severity = check.Doubtful
+				entries[i].Reason += fmt.Sprintf("; this setting named %s before, which worked", old)
+			}
+		}
 	}
 	c.result.Merge(newReport(entries), cluster.Root)
 

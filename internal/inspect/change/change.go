@@ -45,6 +45,9 @@ type comparison struct {
 	result        check.Report
 	oldCalls      variants[callKey, *check.Call]
 	oldServices   variants[model.ServiceName, *model.Service]
+
+	oldSettings, newSettings variants[settingKey, *check.Call]
+	oldServiceNames          variants[model.ObjectRef, string] // by StatefulSet
 }
 
 // Compare returns a report with only the effects of the change from before to after.
@@ -55,6 +58,10 @@ func Compare(before, after Tree) check.Report {
 		result:      after.Report,
 		oldCalls:    indexCalls(before),
 		oldServices: indexServices(before),
+
+		oldSettings:     indexSettings(before),
+		newSettings:     indexSettings(after),
+		oldServiceNames: indexServiceNames(before),
 	}
 	c.result.Base = &check.Comparison{}
 	c.result.Findings = []check.Entry{}
@@ -66,6 +73,8 @@ func Compare(before, after Tree) check.Report {
 	c.compareFindings()
 	c.compareRemarks()
 	c.compareBackends()
+	c.compareOperatorSelectors()
+	c.compareServiceNames()
 	c.compareExposures()
 	c.comparePairs()
 	return c.result
@@ -101,7 +110,7 @@ func newEntry(severity check.Severity, code model.Code, o model.ObjectRef, reaso
 }
 
 type variantValue interface {
-	*check.Call | *model.Service | *exposure
+	*check.Call | *model.Service | *exposure | string
 }
 
 // variants holds the values that a key has in the clusters of a tree.

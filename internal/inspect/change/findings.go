@@ -179,6 +179,9 @@ func (c *comparison) compareFindings() {
 		if c.lacksPodsFromElsewhere(o.Entry) {
 			o.Severity = check.Note
 		}
+		if o.Code == model.ServiceNameMissing && c.oldServiceName(o.Object(), o.cluster.Root) != "" {
+			o.Severity = check.Doubtful
+		}
 		entries[o.cluster] = append(entries[o.cluster], o.Entry)
 	}
 

@@ -17,7 +17,7 @@ func (m *manifestCluster) addPodMistakes(r *check.Report) {
 		}
 	}
 
-	for _, mistake := range m.set.PodMistakes() {
+	for _, mistake := range slices.Concat(m.set.PodMistakes(), m.set.UnusableSettings()) {
 		isReported := slices.ContainsFunc(mistake.Services, func(name model.ObjectName) bool { return unprobed[name] })
 		if mistake.Code == model.ProbePortMissing && isReported {
 			continue

@@ -60,6 +60,12 @@ func isProxyPort(port uint16) bool {
 		model.IsGatewayTargetPort(int(port))
 }
 
+// ValidateStream returns an error if ingress-nginx skips an entry of a tcp-services or udp-services ConfigMap.
+func ValidateStream(protocol model.Protocol, key, value string) error {
+	_, err := parseStream(protocol, key, value)
+	return err
+}
+
 func parseStream(protocol model.Protocol, key, value string) (model.Stream, error) {
 	port, err := strconv.ParseUint(key, 10, 16)
 	stream := model.Stream{Protocol: protocol, Port: uint16(port)}

@@ -1,0 +1,66 @@
+package client
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestBaseReportsReferencesThatStopWorking(t *testing.T) {
+	const (
+		caller = shopManifests + cartManifest
+		store  = `
+{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}, spec: {serviceName: db, selector: {matchLabels: {app: db}},
+  template: {metadata: {labels: {app: db}}, spec: {containers: [{name: db, ports: [{containerPort: 5432}]}]}}}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {selector: {app: db}, ports: [{port: 5432}]}}
+`
+		monitored = shopManifests + `---
+{apiVersion: monitoring.coreos.com/v1, kind: ServiceMonitor, metadata: {name: m}, spec: {
+  namespaceSelector: {matchNames: [ops]}, selector: {matchLabels: {team: a}}, endpoints: [{port: metrics}]}}
+---
+{apiVersion: monitoring.coreos.com/v1, kind: Prometheus, metadata: {name: main}, spec: {
+  podMonitorSelector: {matchExpressions: []}}}
+---
+{apiVersion: monitoring.coreos.com/v1, kind: Prometheus, metadata: {name: spare}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: graphs}, spec: {selector: {prometheus: main}, ports: [{port: 9090}]}}
+`
+		streams = shopManifests + `---
+{apiVersion: v1, kind: Pod, metadata: {name: edge}, spec: {containers: [{name: edge,
+  args: [--tcp-services-configmap=default/ports]}]}}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: ports}, data: {"22": "default/web:80"}}
+`
+		quiet = "new: 0 broken, 0 warnings"
+	)
+
+	for _, c := range []struct {
+		name, old, from, to string
+		code                int
+		want                string
+	}{
+		{"an unknown host", caller, "http://web", "http://portal.default.svc", 6, "named http://web:80 before"},
+		{"an external host", caller, "http://web", "http://portal.example.org", 0, quiet},
+		{"another setting", caller, `WEB_URL, value: "http://web`, `A_URL, value: "http://portal.default.svc`, 0, quiet},
+		{"no serviceName", store, "serviceName: db,", "", 6, "no longer has serviceName db"},
+		{"an unknown serviceName", store, "serviceName: db", "serviceName: peers", 6, "[ServiceNameMissing]"},
+		{"never a serviceName", strings.Replace(store, "serviceName: db,", "", 1), "5432", "5433", 0, quiet},
+		{"a string for a list", monitored, "[ops]", "ops", 6, "matchNames cannot be of type string"},
+		{"an invalid label", monitored, "team: a", "team: a b", 6, "its selector is invalid"},
+		{"no matchLabels", monitored, "{matchLabels: {team: a}}", "{team: a}", 6, `unknown field "team"`},
+		{"a server's selector", monitored, "matchExpressions", "expressions", 6, `unknown field "expressions"`},
+		{"an unknown resource", monitored, "prometheus: main", "prometheus: other", 6, "named Prometheus default/main"},
+		{"another resource", monitored, "prometheus: main", "prometheus: spare", 0, quiet},
+		{"another label", monitored, "prometheus: main", "instance: main", 0, quiet},
+		{"a stream without a port", streams, "web:80", "web", 6, "ingress-nginx skips key 22"},
+		{"another stream", streams, `"22"`, `"23"`, 0, quiet},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			files := map[string]string{"old/a.yaml": c.old, "new/a.yaml": strings.ReplaceAll(c.old, c.from, c.to)}
+			out, code := runInTrees(t, files, "-f new --base old")
+			if code != c.code || !strings.Contains(out, c.want) {
+				t.Errorf("want exit code %d and %q, got %d and\n%s", c.code, c.want, code, out)
+			}
+		})
+	}
+}

@@ -1,0 +1,143 @@
+package change
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
+	"minato/internal/model"
+)
+
+// This file finds references that the change points away from something that worked. One checkout alone cannot tell
+// such a mistake from a reference to something outside the files.
+
+// settingKey identifies the calls that one setting of a workload makes to one port number.
+type settingKey struct {
+	workload model.ObjectRef
+	setting  string
+	port     uint16
+}
+
+func keyOfSetting(call *check.Call) settingKey {
+	return settingKey{call.Workload(), normalize(call.Setting), call.Port}
+}
+
+func indexSettings(tree Tree) variants[settingKey, *check.Call] {
+	index := variants[settingKey, *check.Call]{}
+	for _, cluster := range tree.Merged {
+		for _, call := range cluster.Report.Calls {
+			index.add(keyOfSetting(call), cluster.Root, call)
+		}
+	}
+	return index
+}
+
+// replacedAddress returns the working address that a new call has replaced in its setting, or "".
+func (c *comparison) replacedAddress(call *check.Call, root string) string {
+	old := c.oldSettings.counterparts(keyOfSetting(call), root)
+	if slices.ContainsFunc(old, func(o *check.Call) bool { return !c.worked(o, root) }) {
+		return ""
+	}
+
+	remaining := c.newSettings.counterparts(keyOfSetting(call), root)
+	for _, o := range old {
+		if !slices.ContainsFunc(remaining, func(now *check.Call) bool { return now.To == o.To }) {
+			return o.To
+		}
+	}
+	return ""
+}
+
+func indexServiceNames(tree Tree) variants[model.ObjectRef, string] {
+	index := variants[model.ObjectRef, string]{}
+	for _, cluster := range tree.Roots {
+		for statefulSet, name := range cluster.Set.ServiceNames() {
+			index.add(statefulSet, cluster.Root, name)
+		}
+	}
+	return index
+}
+
+// oldServiceName returns the serviceName that a StatefulSet had, if it named a Service in the files. Otherwise it
+// returns "".
+func (c *comparison) oldServiceName(statefulSet model.ObjectRef, root string) string {
+	old := c.oldServiceNames.counterparts(statefulSet, root)
+	isMissing := func(name string) bool {
+		return len(c.oldServices[model.ServiceName{Namespace: statefulSet.Namespace, Name: name}]) == 0
+	}
+	if len(old) == 0 || slices.ContainsFunc(old, isMissing) {
+		return ""
+	}
+	return old[0]
+}
+
+// compareServiceNames warns about the StatefulSets that lose their serviceName, unless a finding already says so.
+func (c *comparison) compareServiceNames() {
+	for _, cluster := range c.after.Roots {
+		reported := map[model.ObjectRef]bool{}
+		for _, entry := range slices.Concat(cluster.Report.Findings, cluster.Report.Notes, cluster.Report.Ignored) {
+			if entry.Code == model.ServiceNameMissing {
+				reported[entry.Object()] = true
+			}
+		}
+
+		var added []check.Entry
+		for statefulSet, name := range cluster.Set.ServiceNames() {
+			old := c.oldServiceName(statefulSet, cluster.Root)
+			if name != "" || old == "" || reported[statefulSet] {
+				continue
+			}
+
+			entry := newEntry(check.Doubtful, model.ServiceNameMissing, statefulSet,
+				fmt.Sprintf("it no longer has serviceName %s, so its pods get no names of their own in DNS", old))
+			entry.Field = "spec.serviceName"
+			entry.Advice = []string{"restore serviceName; the API rejects a change to it in an existing StatefulSet"}
+			added = append(added, entry)
+		}
+		c.add(cluster, added)
+	}
+}
+
+// compareOperatorSelectors warns about the Services whose selector no longer names the custom resource that it named.
+func (c *comparison) compareOperatorSelectors() {
+	for _, cluster := range c.after.Merged {
+		var added []check.Entry
+		for service := range cluster.World.Snapshot.Services() {
+			ref := explain.ServiceRef(service.Name)
+			old := c.oldServices.counterparts(service.Name, cluster.Root)
+			isUnchanged := func(o *model.Service) bool { return o.Selector == service.Selector || o.HasReadyBackend() }
+			if len(old) == 0 || service.HasReadyBackend() || !cluster.has(ref) || slices.ContainsFunc(old, isUnchanged) {
+				continue
+			}
+
+			if reason := describeLostOwner(cluster, old[0], service); reason != "" {
+				entry := newEntry(check.Doubtful, model.NoLongerChecked, ref, reason)
+				entry.Field = "spec.selector"
+				added = append(added, entry)
+			}
+		}
+		c.add(cluster, added)
+	}
+}
+
+// describeLostOwner says which label of a selector named a custom resource, and now names none. It returns "" if there
+// is no such label.
+func describeLostOwner(cluster *Cluster, before, after *model.Service) string {
+	oldValues := map[string]string{}
+	for label := range strings.SplitSeq(before.Selector, ",") {
+		key, value, _ := strings.Cut(label, "=")
+		oldValues[key] = value
+	}
+
+	for label := range strings.SplitSeq(after.Selector, ",") {
+		key, value, _ := strings.Cut(label, "=")
+		owner := cluster.Set.ResourceNamedByLabel(after.Name.Namespace, key, oldValues[key])
+		if owner.Name != "" && cluster.Set.ResourceNamedByLabel(after.Name.Namespace, key, value).Name == "" {
+			return fmt.Sprintf("its selector named %s before, and now has %s, but the files have no such %s",
+				owner, label, owner.Kind)
+		}
+	}
+	return ""
+}
