@@ -74,6 +74,7 @@ func (s *Set) readDocument(d *document.Document) {
 	value, problem := d.JSON()
 	if problem != nil {
 		s.addProblems(*problem)
+		s.unparsedDocuments = append(s.unparsedDocuments, d)
 		return
 	}
 	s.readObject(&object{doc: d, json: value}, d.FoundInDirectory)

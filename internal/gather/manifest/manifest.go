@@ -59,6 +59,7 @@ type Set struct {
 	certificatesBySecret map[objectKey]*object
 
 	replacements         []replacement
+	unparsedDocuments    []*document.Document
 	declaredSecrets      []*object
 	unsupportedResources []*object // all custom resources that minato does not read
 }

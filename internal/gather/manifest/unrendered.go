@@ -44,7 +44,8 @@ func (e *UnrenderedSources) findSourceMatchingName(k objectKey) model.Finding {
 		e.findMatchingOtherRoot(func(other *Set) bool {
 			return other.Has(k.kind, k.namespace, k.name) ||
 				other.Unrendered.findReleaseMatchingWords(k.namespace, k.name).Text != ""
-		}))
+		}),
+		e.findCompatiblePart(k), e.findUnparsedDefinition(k))
 }
 
 func (e *UnrenderedSources) findPodsInOtherRoot(svc *corev1.Service) model.Finding {

@@ -33,11 +33,14 @@ func (r *Repository) addPlainManifests(s *scanner, index int) {
 			continue
 		}
 
+		directory := &Root{Documents: slices.Clone(candidate.Documents), isDirectory: true}
 		i := slices.IndexFunc(groups, func(g *Root) bool { return !g.ConflictsWith(candidate) })
 		if i >= 0 {
+			groups[i].directories = append(groups[i].directories, directory)
 			groups[i].merge(candidate)
 			groups[i].Name = strings.TrimSuffix(groups[i].Name, andOthersSuffix) + andOthersSuffix
 		} else {
+			candidate.directories = []*Root{directory}
 			groups = append(groups, candidate)
 		}
 	}

@@ -26,6 +26,8 @@ type Root struct {
 	inputPathIndex  int        // index of the input path that contains it
 	targetCluster   string     // name of the target cluster; empty for the local cluster
 	mergedRoots     []*Root    // the roots that were merged into this one
+	directories     []*Root    // for a group of plain manifests, the content of each directory
+	isDirectory     bool       // it is an element of directories
 	pendingReleases []deployer // Helm releases among plain manifests that are not rendered yet
 
 	// contentByConflictKey indexes the root's Services, workloads and routes by object ID and by source file. Two roots
