@@ -147,11 +147,12 @@ func TestBaseReportsOnlyWhatAChangeDoes(t *testing.T) {
 func TestBaseMapsAndConfinesPaths(t *testing.T) {
 	broken := strings.Replace(shopManifests, "selector: {app: web}", "selector: {app: wbe}", 1)
 	files := map[string]string{"secret.yaml": strings.ReplaceAll(broken, "name: web}", "name: secret}")}
-	for _, top := range []string{"old/", "new/", "new/copy/"} {
+	for _, top := range []string{"old/", "new/", "new/copy/", "cloned/"} {
 		files[top+"apps/shop/web.yaml"] = broken
 		files[top+"apps/shop/kustomization.yaml"] = "resources: [web.yaml]"
 		files[top+"apps/prod/kustomization.yaml"] = "{namespace: prod, resources: [../shop]}"
 	}
+	files["cloned/.git/HEAD"] = ""
 	files["new/apps/added/web.yaml"] = strings.ReplaceAll(broken, "name: web}", "name: added}")
 	files["new/apps/link/web.yaml"] = "-> ../../../secret.yaml"
 	files["new/apps/up/kustomization.yaml"] = "resources: [../../../secret.yaml]"
@@ -171,7 +172,8 @@ func TestBaseMapsAndConfinesPaths(t *testing.T) {
 		{"new: -f apps/shop --base ../old --ignore NoEndpoints", 0, same},
 		{"new: -f apps/shop/web.yaml --base ../old/apps/shop/web.yaml", 0, same},
 		{"new: -f apps/shop/web.yaml --base ../old", 0, same},
-		{"new: -k apps/prod --base ../old/apps/prod", 0, same},
+		{"new: -k apps/prod --base ../old/apps/prod", 0, "not rendered"}, // without .git, ../shop is outside
+		{"-k cloned/apps/prod --base old/apps/prod", 0, same},
 		{"new: -k apps/prod --base copy", 0, same},
 		{"new: -f dev --base ../old/apps/shop", 0, same},
 		{"-k new/apps/prod --base old", 0, same},

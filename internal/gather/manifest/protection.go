@@ -1,11 +1,13 @@
 package manifest
 
 import (
+	"cmp"
 	"encoding/json"
 	"regexp"
 	"slices"
 	"strings"
 
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
@@ -15,14 +17,16 @@ import (
 	"minato/internal/model"
 	"minato/internal/source/gateway"
 	"minato/internal/source/ingress"
+	"minato/internal/source/nginx"
 )
 
 // Protections finds the access control that the files have, but a snapshot lacks: Traefik's Middlewares, and the
 // annotations and policies of other controllers.
 type Protections struct {
-	set         *Set
-	middlewares map[string]*object           // by "KIND NAMESPACE-NAME", because annotations name them that way
-	policies    map[objectKey][]targetPolicy // by target; the name is empty for a label selector
+	set              *Set
+	middlewares      map[string]*object // and TLSOptions; by "KIND NAMESPACE-NAME", as in annotations
+	defaultTLSOption *object
+	policies         map[objectKey][]targetPolicy // by target; the name is empty for a label selector
 }
 
 type targetPolicy struct {
@@ -40,7 +44,9 @@ type protectedSpec struct {
 			ExtensionRef struct{ Kind, Name string } `json:"extensionRef"`
 		} `json:"filters"`
 	} `json:"rules"`
-	Chain struct {
+	TLS        *struct{ Options middlewareRef }
+	ClientAuth struct{ ClientAuthType string }
+	Chain      struct {
 		Middlewares []middlewareRef `json:"middlewares"`
 	} `json:"chain"`
 	IPAllowList, IPWhiteList struct{ SourceRange []string }
@@ -62,8 +68,11 @@ func decodeProtectedSpec(o *object) protectedSpec {
 func (s *Set) Protections() *Protections {
 	p := &Protections{set: s, middlewares: map[string]*object{}, policies: map[objectKey][]targetPolicy{}}
 	for _, o := range slices.Concat(s.objects, s.unsupportedResources) {
-		if strings.HasPrefix(o.kind, "Middleware") {
+		if strings.HasPrefix(o.kind, "Middleware") || o.kind == "TLSOption" {
 			p.middlewares[o.kind+" "+o.namespace+"-"+o.name] = o
+		}
+		if o.kind == "TLSOption" && o.name == "default" {
+			p.defaultTLSOption = o
 		}
 
 		isKind := func(k model.ThirdPartyPolicyKind) bool { return k.Name == o.kind && k.Group == o.apiGroup() }
@@ -85,7 +94,21 @@ var internalBalancerPattern = regexp.MustCompile(
 
 // OfObject returns the protection that annotations and third-party policies give an object. section is the name of a
 // rule or a listener, and may be empty.
-func (p *Protections) OfObject(ref model.ObjectRef, section string) (result facts.Protection) {
+func (p *Protections) OfObject(ref model.ObjectRef, section string) facts.Protection {
+	return p.ofObject(ref, section, UnknownController)
+}
+
+// OfIngress is like OfObject, but leaves out the annotations that the controller ignores.
+func (p *Protections) OfIngress(ref model.ObjectRef, controller Controller) facts.Protection {
+	return p.ofObject(ref, "", controller)
+}
+
+// NginxAnnotation returns the value of one of ingress-nginx's annotations, which is named without its prefix.
+func (p *Protections) NginxAnnotation(ref model.ObjectRef, name string) string {
+	return p.set.Annotations(ref)[nginx.AnnotationPrefix+name]
+}
+
+func (p *Protections) ofObject(ref model.ObjectRef, section string, controller Controller) (result facts.Protection) {
 	o := p.set.byKey[objectKey{ref.Kind, ref.Namespace, ref.Name}]
 	if o == nil {
 		return result
@@ -93,7 +116,10 @@ func (p *Protections) OfObject(ref model.ObjectRef, section string) (result fact
 
 	for _, key := range sortedKeys(o.meta.Annotations) {
 		switch value := o.meta.Annotations[key]; {
-		case strings.HasSuffix(key, "/router.middlewares"):
+		case controller.Ignores(key):
+		case key == traefikPrefix+"router.tls.options":
+			p.addTLSOption(&result, middlewareRef{Name: value})
+		case key == traefikPrefix+"router.middlewares":
 			for name := range strings.SplitSeq(value, ",") {
 				p.addMiddleware(&result, "Middleware", middlewareRef{Name: strings.TrimSpace(name)}, map[*object]bool{})
 			}
@@ -104,7 +130,7 @@ func (p *Protections) OfObject(ref model.ObjectRef, section string) (result fact
 
 	for _, v := range o.variables {
 		key, isAnnotation := strings.CutPrefix(v.field, "metadata.annotations.")
-		if isAnnotation && ingress.RestrictsAccess(key, v.variable) && v.standIn == "" {
+		if isAnnotation && !controller.Ignores(key) && ingress.RestrictsAccess(key, v.variable) && v.standIn == "" {
 			result.Recognized = append(result.Recognized, "the annotation "+key)
 			result.IsIncomplete = true
 		} else if strings.HasPrefix(v.field, "spec.loadBalancerSourceRanges") {
@@ -131,6 +157,11 @@ func (p *Protections) OfRules(ref model.ObjectRef) map[int]facts.Protection {
 		var result facts.Protection
 		kind := "Middleware" + strings.TrimPrefix(ref.Kind, facts.KindIngressRoute)
 		p.addMiddlewares(&result, kind, ref.Namespace, route.Middlewares, map[*object]bool{})
+		if spec.TLS != nil {
+			option := spec.TLS.Options
+			option.Namespace = cmp.Or(option.Namespace, ref.Namespace)
+			p.addTLSOption(&result, option)
+		}
 		byIndex[i] = result
 	}
 
@@ -164,17 +195,13 @@ func (p *Protections) addMiddlewares(
 func (p *Protections) addMiddleware(
 	result *facts.Protection, kind string, ref middlewareRef, visited map[*object]bool,
 ) {
-	name, provider, _ := strings.Cut(ref.Name, "@")
-	qualified := name
-	if provider == "" {
-		qualified = ref.Namespace + "-" + name
-	}
-
-	o := p.middlewares[kind+" "+qualified]
-	if o == nil || (provider != "" && provider != "kubernetescrd") {
+	o, qualified := p.findTraefikObject(kind, ref)
+	if o == nil {
 		result.IsIncomplete = true
-		if suggestsAccessControl(name) {
+		if name, _, _ := strings.Cut(ref.Name, "@"); suggestsAccessControl(name) {
 			result.Recognized = append(result.Recognized, "the middleware "+qualified)
+		} else if name != "" {
+			result.Unknown = append(result.Unknown, "the middleware "+qualified)
 		}
 		return
 	}
@@ -184,12 +211,13 @@ func (p *Protections) addMiddleware(
 	visited[o] = true
 
 	spec := decodeProtectedSpec(o)
-	result.Allowlist = slices.Concat(result.Allowlist, spec.IPAllowList.SourceRange, spec.IPWhiteList.SourceRange)
+	allowlist := slices.Concat(spec.IPAllowList.SourceRange, spec.IPWhiteList.SourceRange)
 	for _, v := range o.variables {
 		if strings.Contains(v.field, "List.sourceRange") {
-			result.Allowlist = append(result.Allowlist, v.variable)
+			allowlist = append(allowlist, v.variable)
 		}
 	}
+	result.Add(facts.Protection{Allowlist: allowlist})
 
 	for field := range document.DecodeLenient[struct {
 		Spec map[string]json.RawMessage `json:"spec"`
@@ -202,6 +230,70 @@ func (p *Protections) addMiddleware(
 		}
 	}
 	p.addMiddlewares(result, kind, o.namespace, spec.Chain.Middlewares, visited)
+}
+
+// findTraefikObject resolves a reference to a Middleware or a TLSOption. The object is nil if it is not in the files.
+func (p *Protections) findTraefikObject(kind string, ref middlewareRef) (o *object, qualified string) {
+	name, provider, _ := strings.Cut(ref.Name, "@")
+	if provider == "" {
+		name = ref.Namespace + "-" + name
+	} else if provider != "kubernetescrd" {
+		return nil, name
+	}
+	return p.middlewares[kind+" "+name], name
+}
+
+// addTLSOption adds the client certificates that a TLSOption requires. Without a name, the option "default" applies.
+func (p *Protections) addTLSOption(result *facts.Protection, ref middlewareRef) {
+	o, qualified := p.findTraefikObject("TLSOption", ref)
+	if ref.Name == "" || ref.Name == "default" {
+		o = p.defaultTLSOption
+	} else if o == nil {
+		result.IsIncomplete = true
+		result.Unknown = append(result.Unknown, "the TLS option "+qualified)
+	}
+
+	if decodeProtectedSpec(o).ClientAuth.ClientAuthType == "RequireAndVerifyClientCert" {
+		result.HasClientCertificate = true
+	}
+}
+
+// Controller is the program that serves a class of Ingresses.
+type Controller uint8
+
+// The controllers whose annotations minato evaluates.
+const (
+	UnknownController Controller = iota
+	NginxController
+	TraefikController
+)
+
+const traefikPrefix = "traefik.ingress.kubernetes.io/"
+
+// ControllerOf tells the controller of a class by its IngressClass, or by its name if the files lack that.
+func (p *Protections) ControllerOf(class string) Controller {
+	if o := p.set.byKey[objectKey{"IngressClass", "", class}]; o != nil {
+		if typed, ok := o.typed.(*networkingv1.IngressClass); ok {
+			class = typed.Spec.Controller
+		}
+	}
+
+	switch isNginx, isTraefik := strings.Contains(class, "nginx"), strings.Contains(class, "traefik"); {
+	case isNginx && !isTraefik:
+		return NginxController
+	case isTraefik && !isNginx:
+		return TraefikController
+	}
+	return UnknownController
+}
+
+// Ignores reports whether an annotation certainly has no effect on the controller.
+func (c Controller) Ignores(key string) bool {
+	if strings.HasPrefix(key, traefikPrefix) {
+		return c == NginxController
+	}
+	isMisspelled := strings.HasSuffix(key, "/router.middlewares") || strings.HasSuffix(key, "/router.tls.options")
+	return isMisspelled || (c == TraefikController && strings.HasPrefix(key, nginx.AnnotationPrefix))
 }
 
 // suggestsAccessControl judges a name by the rules for the annotations of ingress controllers.

@@ -2,10 +2,10 @@ package change
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 
+	"minato/internal/gather/facts"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/check"
 	"minato/internal/model"
@@ -45,7 +45,9 @@ func indexExposures(tree Tree) (all []*exposure, index variants[string, *exposur
 	for _, cluster := range tree.Merged {
 		for _, e := range listExposures(cluster) {
 			all = append(all, e)
-			index.add(e.address, cluster.Root, e)
+			if !e.isRedirect && !e.isCanary {
+				index.add(e.address, cluster.Root, e)
+			}
 		}
 	}
 	return all, index
@@ -58,24 +60,37 @@ func (c *comparison) compareExposures() {
 	c.nameLostURLs(after, oldIndex)
 
 	groups := effectGroups{addresses: map[effectGroup][]string{}}
+	requests := requestComparison{indexHosts(before), indexHosts(after), &groups}
 	for _, e := range after {
+		if e.isRedirect || e.isCanary {
+			continue
+		}
+
 		old := oldIndex.counterparts(e.address, e.cluster.Root)
+		isLoss := !hasSameRule(old, e) && requests.compare(e, e.rule.condition)
 		if len(old) == 0 {
-			groups.add(effect{check.Note, model.ExposureAdded, "now reachable from outside" + describeProtection(e)}, e)
+			if !isLoss {
+				groups.add(effect{check.Note, model.ExposureAdded, "now reachable from outside" + describeProtection(e)}, e)
+			}
 			continue
 		}
 
 		// Several objects may serve one address, such as an internal and a public one. Prefer the same object.
-		isOtherObject := func(o *exposure) bool { return o.object != e.object }
-		if own := slices.DeleteFunc(slices.Clone(old), isOtherObject); len(own) > 0 {
-			old = own
-		}
+		old = prefer(old, func(o *exposure) bool { return o.object == e.object })
+		old = prefer(old, func(o *exposure) bool { return o.rule.condition == e.rule.condition || o.rule.condition == "" })
+		old = prefer(old, func(o *exposure) bool { return o.rule.condition == e.rule.condition })
 		for _, what := range commonEffects(old, e) {
 			groups.add(what, e)
 		}
 	}
 	for _, e := range before {
-		if len(newIndex[e.address]) == 0 {
+		if e.isRedirect || e.isCanary {
+			continue
+		}
+
+		// Requests that miss the condition of a removed rule never had its protection, so judge only plain requests.
+		isLoss := !hasSameRule(newIndex.counterparts(e.address, e.cluster.Root), e) && requests.compare(e, "")
+		if len(newIndex[e.address]) == 0 && !isLoss {
 			groups.add(effect{check.Note, model.ExposureRemoved, "no longer reachable from outside"}, e)
 		}
 	}
@@ -98,8 +113,16 @@ func (c *comparison) compareExposures() {
 	}
 }
 
+// prefer returns the exposures that pass a test, or all of them if none does.
+func prefer(all []*exposure, isPreferred func(*exposure) bool) []*exposure {
+	if !slices.ContainsFunc(all, isPreferred) {
+		return all
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(e *exposure) bool { return !isPreferred(e) })
+}
+
 func describeProtection(e *exposure) string {
-	if len(e.Allowlist)+len(e.Recognized) > 0 || e.HasLogin {
+	if len(e.Allowlist)+len(e.Recognized) > 0 || e.HasLogin || e.HasClientCertificate {
 		return ", with access control"
 	}
 	return ""
@@ -130,20 +153,37 @@ func listEffects(old, now *exposure) (effects []effect) {
 	isCertain := len(gained) == 0 && (!now.IsIncomplete || old.IsIncomplete)
 	switch added := uncoveredRanges(now.Allowlist, old.Allowlist); {
 	case len(old.Allowlist) == 0:
+	case len(now.Allowlist) == 0 && old.SatisfyAny && now.HasLogin: // the login was enough before, too
 	case len(now.Allowlist) == 0:
 		lose("its allowlist", isCertain)
+	case now.SatisfyAny && !old.SatisfyAny:
+		lose("its allowlist for clients that log in (satisfy: any)", isCertain)
 	case len(added) > 0:
 		effects = append(effects, effect{check.Note, model.ExposureAdded, "now also admits " + plural.List(added, 3)})
 	}
 
-	if old.HasLogin && !now.HasLogin {
-		lose("its login", isCertain)
+	switch {
+	case !old.HasLogin:
+	case !now.HasLogin && old.SatisfyAny && len(now.Allowlist) > 0: // the allowlist was enough before, too
+	case !now.HasLogin:
+		lose("its login", isCertain && (old.HasClientCertificate || !now.HasClientCertificate))
+	case now.SatisfyAny && !old.SatisfyAny:
+		lose("its login for clients on the allowlist (satisfy: any)", isCertain)
+	}
+
+	if old.HasClientCertificate && !now.HasClientCertificate {
+		lose("its check of client certificates", isCertain && (old.HasLogin || !now.HasLogin))
 	}
 	if old.hasTLS == netpol.Yes && now.hasTLS == netpol.No {
 		lose("TLS", true)
 	}
 
 	isReplaced := len(gained) > 0 || (now.HasLogin && !old.HasLogin) || (len(now.Allowlist) > 0 && len(old.Allowlist) == 0)
+	isReplaced = isReplaced || (now.HasClientCertificate && !old.HasClientCertificate)
+	if dropped := difference(old.Unknown, now.Unknown); len(dropped) > 0 {
+		text := "no longer uses " + strings.Join(dropped, " and ") + ", which the old files did not define"
+		effects = append(effects, effect{check.Note, model.ProtectionLost, text})
+	}
 	if dropped := difference(old.Recognized, now.Recognized); len(dropped) > 0 && !isReplaced {
 		lose("access control, without "+strings.Join(dropped, " and "), false)
 	}
@@ -156,14 +196,10 @@ func difference(a, b []string) []string {
 	return slices.DeleteFunc(sorted, func(item string) bool { return slices.Contains(b, item) })
 }
 
-// uncoveredRanges returns the entries of an allowlist that no entry of the old one contains.
+// uncoveredRanges returns the entries of an allowlist that the old one does not cover.
 func uncoveredRanges(ranges, old []string) []string {
 	return slices.DeleteFunc(difference(ranges, old), func(text string) bool {
-		inner, err := netip.ParsePrefix(text)
-		return err == nil && slices.ContainsFunc(old, func(text string) bool {
-			outer, err := netip.ParsePrefix(text)
-			return err == nil && outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
-		})
+		return text == facts.NoClients || facts.AllowlistCovers(old, text)
 	})
 }
 
@@ -174,7 +210,7 @@ const maxTracedURLs = 5
 func (c *comparison) nameLostURLs(after []*exposure, oldIndex variants[string, *exposure]) {
 	byObject := map[model.ObjectRef][]*exposure{}
 	for _, e := range after {
-		if e.isURL && len(oldIndex[e.address]) > 0 {
+		if e.isURL && !e.isRedirect && len(oldIndex[e.address]) > 0 {
 			byObject[e.object] = append(byObject[e.object], e)
 			for _, backend := range e.backends {
 				byObject[explain.ServiceRef(backend)] = append(byObject[explain.ServiceRef(backend)], e)

@@ -177,10 +177,12 @@ func findNewTop(paths []string, base string) string {
 	return ""
 }
 
-// mapCounterpart finds the tops of two checkouts by removing the elements that both paths end with.
+// mapCounterpart finds the tops of two checkouts by removing the elements that both paths end with. Equal names alone
+// prove nothing, so without a .git that confirms the result, the paths themselves are the tops.
 func mapCounterpart(path, base string) pathMapping {
-	m := pathMapping{oldTop: dirOf(base), newTop: dirOf(path), counterpart: base}
-	limit := outermostDir(m.newTop)
+	named := pathMapping{oldTop: dirOf(base), newTop: dirOf(path), counterpart: base}
+	m := named
+	limit := document.GitRoot(m.newTop)
 	for m.newTop != limit && m.newTop != m.oldTop && filepath.Base(m.newTop) == filepath.Base(m.oldTop) {
 		if m.oldTop == document.GitRoot(m.oldTop) || m.oldTop == filepath.Dir(m.oldTop) {
 			break
@@ -194,6 +196,11 @@ func mapCounterpart(path, base string) pathMapping {
 	if oldRoot != "" && newRoot != "" && oldRoot != newRoot {
 		m.oldTop = oldRoot
 		m.newTop = newRoot
+	}
+
+	isConfirmed := m.oldTop == oldRoot || m.newTop == newRoot || (oldRoot != "" && newRoot != "")
+	if !isConfirmed {
+		return named
 	}
 	return m
 }
