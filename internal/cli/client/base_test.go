@@ -172,7 +172,7 @@ func TestBaseMapsAndConfinesPaths(t *testing.T) {
 		{"new: -f apps/shop --base ../old --ignore NoEndpoints", 0, same},
 		{"new: -f apps/shop/web.yaml --base ../old/apps/shop/web.yaml", 0, same},
 		{"new: -f apps/shop/web.yaml --base ../old", 0, same},
-		{"new: -k apps/prod --base ../old/apps/prod", 0, "not rendered"}, // without .git, ../shop is outside
+		{"new: -k apps/prod --base ../old/apps/prod", 1, "nothing was compared"}, // without .git, ../shop is outside
 		{"-k cloned/apps/prod --base old/apps/prod", 0, same},
 		{"new: -k apps/prod --base copy", 0, same},
 		{"new: -f dev --base ../old/apps/shop", 0, same},

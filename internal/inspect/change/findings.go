@@ -256,4 +256,10 @@ func (c *comparison) compareRemarks() {
 			c.result.Errors = append(c.result.Errors, entry.Reason)
 		}
 	}
+
+	// Old errors are only counted, but a check that sees nothing must not pass.
+	after := c.after.Report
+	if after.NumChecked() == 0 && len(after.Errors) > 0 && len(c.result.Errors) == 0 {
+		c.result.Errors = append(c.result.Errors, "nothing was compared; run the check without --base to see the errors")
+	}
 }

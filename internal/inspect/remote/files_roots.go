@@ -64,8 +64,7 @@ func checkRoots(
 
 	report.DropDuplicateDNSFindings()
 
-	numChecked := report.Services + report.Ingresses + report.Gateways + report.Routes
-	isEmpty := numChecked == 0 && len(report.Errors) == 0 && len(report.Findings) == 0
+	isEmpty := report.NumChecked() == 0 && len(report.Errors) == 0 && len(report.Findings) == 0
 	if isEmpty && slices.ContainsFunc(perRoot, (*manifest.Set).IsIncomplete) {
 		report.Errors = append(report.Errors,
 			"nothing was checked: the files have no Service, Ingress or route, except in the "+

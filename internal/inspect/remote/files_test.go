@@ -54,7 +54,7 @@ func TestTheSearchGoesOnAfterANameThatFallsThrough(t *testing.T) {
 func TestAnswersForManifests(t *testing.T) {
 	const net = "networking.k8s.io/v1"
 	pod := document("v1", "Pod", "web, labels: {app: web}",
-		"containers: [{ports: [{containerPort: 81}, {containerPort: 82}]}]")
+		"containers: [{ports: [{containerPort: 81, protocol: TCP}, {containerPort: 82}]}]")
 	web := func(spec string) string { return document("v1", "Service", "web", "selector: {app: web}, "+spec) }
 	nas := document("v1", "Service", "nas", "type: ExternalName, externalName: 192.0.2.9")
 	route := func(service string) string {

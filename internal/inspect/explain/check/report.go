@@ -122,6 +122,9 @@ type Report struct {
 	Base *Comparison `json:"base,omitempty"`
 }
 
+// NumChecked returns the number of Services, Ingresses, Gateways and routes that were checked.
+func (r Report) NumChecked() int { return r.Services + r.Ingresses + r.Gateways + r.Routes }
+
 // AllErrors returns r.Errors as entries. An error that is not about a manifest becomes an entry with only a Reason.
 func (r Report) AllErrors() []Entry {
 	entries := slices.Clone(r.Invalid)
