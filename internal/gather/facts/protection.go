@@ -11,6 +11,7 @@ type Protection struct {
 	HasLogin             bool     // clients need a password or a token
 	HasClientCertificate bool     // clients need a verified certificate
 	SatisfyAny           bool     // clients need only one of the allowlist and the login
+	RedirectsToHTTPS     bool     // plain requests never reach a backend
 	// Unknown names the settings that are not in the files, and whose names do not tell their purpose.
 	Unknown []string
 	// Recognized names the settings that seem to restrict access, but that minato does not evaluate.
@@ -24,6 +25,7 @@ func (p *Protection) Add(other Protection) {
 	p.Allowlist = intersectAllowlists(p.Allowlist, other.Allowlist)
 	p.HasClientCertificate = p.HasClientCertificate || other.HasClientCertificate
 	p.SatisfyAny = p.SatisfyAny || other.SatisfyAny
+	p.RedirectsToHTTPS = p.RedirectsToHTTPS || other.RedirectsToHTTPS
 	p.Unknown = slices.Concat(p.Unknown, other.Unknown)
 	p.HasLogin = p.HasLogin || other.HasLogin
 	p.Recognized = slices.Concat(p.Recognized, other.Recognized)

@@ -49,6 +49,7 @@ type protectedSpec struct {
 	Chain      struct {
 		Middlewares []middlewareRef `json:"middlewares"`
 	} `json:"chain"`
+	RedirectScheme           struct{ Scheme string }
 	IPAllowList, IPWhiteList struct{ SourceRange []string }
 	Plugin                   map[string]json.RawMessage `json:"plugin"`
 }
@@ -224,6 +225,7 @@ func (p *Protections) addMiddleware(
 	}](o.json).Spec {
 		result.HasLogin = result.HasLogin || strings.HasSuffix(field, "Auth")
 	}
+	result.RedirectsToHTTPS = result.RedirectsToHTTPS || spec.RedirectScheme.Scheme == "https"
 	for plugin := range spec.Plugin {
 		if suggestsAccessControl(plugin) {
 			result.Recognized = append(result.Recognized, "the plugin "+plugin)

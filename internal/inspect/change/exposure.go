@@ -281,6 +281,7 @@ func (l *exposureLister) addTraefikRoutes() {
 		// Traefik's chart enables TLS for the whole entry point websecure.
 		e := exposure{object: route.Ref, Protection: middlewares[route.Ref][route.Index]}
 		e.hasTLS = netpol.FromBool(route.TLS || slices.Equal(route.EntryPoints, []string{"websecure"}))
+		e.isRedirect = e.RedirectsToHTTPS && e.hasTLS == netpol.FromBool(false)
 		for _, backend := range route.Backends {
 			e.backends = append(e.backends, backend.Service)
 		}
@@ -339,7 +340,10 @@ const maxTerms = 1000
 func expandMatcher(m facts.TraefikMatcher) (terms [][]facts.TraefikMatcher) {
 	switch m.Name {
 	case "||":
-		return slices.Concat(expandMatcher(m.Parts[0]), expandMatcher(m.Parts[1]))
+		for _, part := range m.Parts { // an unreadable rule has none
+			terms = append(terms, expandMatcher(part)...)
+		}
+		return terms
 	case "&&":
 		right := expandMatcher(m.Parts[1])
 		for _, a := range expandMatcher(m.Parts[0]) {

@@ -22,6 +22,21 @@ func writeCheckoutFile(t *testing.T, path, text string) {
 	}
 }
 
+func TestAPipeAsTheBaseStillConfinesTheCheckout(t *testing.T) {
+	const service = "{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: NodePort, ports: [{port: 80}]}}"
+	t.Chdir(t.TempDir())
+	writeCheckoutFile(t, "new/a.yaml", fmt.Sprintf(service, "web"))
+	writeCheckoutFile(t, "outside.yaml", fmt.Sprintf(service, "linked"))
+	if err := os.Symlink("../outside.yaml", "new/x.yaml"); err != nil {
+		t.Fatal(err)
+	}
+
+	report, err := CompareFiles(t.Context(), manifest.Input{Paths: []string{"new"}}, os.DevNull) // like a pipe, no file
+	if notes := fmt.Sprint(report.Notes); err != nil || !strings.Contains(notes, "web") || strings.Contains(notes, "linked") {
+		t.Errorf("%s, %v", notes, err)
+	}
+}
+
 func TestEqualDirectoryNamesDoNotWidenACheckout(t *testing.T) {
 	const service = "{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: NodePort, ports: [{port: 80}]}}"
 	for _, hasGit := range []bool{false, true} {
@@ -118,6 +133,11 @@ func TestLostProtection(t *testing.T) {
 		{"alternative", route(rule(host+" && "+client, "")), route(rule(host+" || "+client, "")), lostList},
 		{"unknown middleware", route(rule(host, "{name: corp@file}")), route(open),
 			"no longer uses the middleware corp, which the old files did not define: a.test/"},
+		{"an unreadable rule is repaired", route(rule(strings.TrimSuffix(host, ")"), "")), route(open), ""},
+		{"a redirect to HTTPS", route(rule(host, "{name: login}")), route(rule(host, "{name: login}")) +
+			traefik("Middleware", "secure", "redirectScheme: {scheme: https}") +
+			traefik("IngressRoute", "plain", "entryPoints: [web], routes: ["+
+				rule(host, "{name: secure}")+"]"), ""},
 		{"canary", root(login),
 			root(login) + ingress("canary", "a.test/", nginx+"canary: 'true',"+nginx+"canary-weight: '10'"), ""},
 	} {

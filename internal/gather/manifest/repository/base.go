@@ -106,8 +106,12 @@ func mapPaths(typed []string, base string) (pathMapping, error) {
 		if len(typed) > 1 {
 			return pathMapping{}, errors.New("with --base, stdin or a pipe must be the only input")
 		}
-		if isStream(base) {
+		if isStream(base) && isStream(typed[0]) {
 			return pathMapping{counterpart: base}, nil
+		}
+		if isStream(base) {
+			dir := dirOf(realPath(typed[0]))
+			return pathMapping{counterpart: base, newTop: cmp.Or(document.GitRoot(dir), dir)}, nil
 		}
 		return pathMapping{counterpart: realPath(base), oldTop: dirOf(realPath(base))}, nil
 	}
