@@ -20,6 +20,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/model/netpol"
 	"minato/internal/sys/controlsocket"
+	"minato/internal/sys/nfnl"
 )
 
 const (
@@ -36,9 +37,6 @@ const (
 
 	linkTTL = 10 * time.Minute // how long a link is kept after its last connection
 )
-
-// notOpenStates are the conntrack states of TCP connections that have not begun, or are over.
-var notOpenStates = []string{"syn sent", "last ack", "time wait", "close"}
 
 // errNoAgents is returned by Config.Flows and Config.Observe if the cluster has no pods of minato to ask.
 var errNoAgents = errors.New("the cluster has no agents")
@@ -300,7 +298,7 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 	if isListed {
 		connection := connectionKey{f.Client, f.Frontend, f.Protocol}
 		isNew = c.noteConnection(connection)
-		if f.State == "syn sent" {
+		if f.State == nfnl.StateSYNSent {
 			unanswered, newlyUnanswered = c.noteHandshake(connection)
 		}
 	}
@@ -337,7 +335,7 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 		l.hasRecentDenial = true
 	}
 
-	isOpen := isListed && !slices.Contains(notOpenStates, f.State)
+	isOpen := isListed && f.State != nfnl.StateSYNSent && !nfnl.IsClosedState(f.State)
 	if isOpen || isNew {
 		l.activeSource = cmp.Or(c.clients().runningPod(from), l.activeSource)
 	}

@@ -177,23 +177,6 @@ func decodeFlow(f Family, b []byte) Flow {
 	return flow
 }
 
-// The values of Flow.State for TCP that callers test for.
-const (
-	StateSYNSent     = "syn sent" // not answered yet
-	StateEstablished = "established"
-)
-
-// IsClosedState reports whether both ends have closed a TCP flow with this state, or one has reset it.
-func IsClosedState(state string) bool {
-	return state == "last ack" || state == "time wait" || state == "close"
-}
-
-// The values of Flow.State for protocols without connection state, such as UDP.
-const (
-	StateUnreplied = "unreplied"
-	StateReplied   = "replied"
-)
-
 // The states of enum tcp_conntrack and enum sctp_conntrack.
 var (
 	tcpStates = []string{"none", StateSYNSent, "syn received", StateEstablished, "fin wait", "close wait", "last ack",
