@@ -6,7 +6,7 @@
 //	pairs ─────► workloads that policies now keep from a Service port, or let through
 //
 // A repository may have several variants of an object. Each is compared with the variant in the root of the same name.
-// If there is none, a change counts only if it is one for every old variant, so that renaming a root changes nothing.
+// Without such a root, it must differ from every old variant to count as changed. So renaming a root reports nothing.
 package change
 
 import (

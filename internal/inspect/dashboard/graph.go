@@ -230,10 +230,7 @@ func (g *graph) describeService(b *Box, nodeLocal bool) {
 		b.Detail = fmt.Sprintf("%d/%d ready", r.ready, r.total)
 	}
 
-	for _, p := range s.Ports[:min(len(s.Ports), maxEdgeLabels)] {
-		b.Ports = append(b.Ports, portText(p))
-	}
-
+	b.Ports = portTexts(s.Ports[:min(len(s.Ports), maxEdgeLabels)])
 	b.Query = Query{To: s.Name.Name + "." + s.Name.Namespace, Namespace: s.Name.Namespace}
 
 	// A click on the Box explains the port with the worst outcome.

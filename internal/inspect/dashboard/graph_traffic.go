@@ -123,12 +123,8 @@ func (g *graph) blameMissingTarget(from, to *Box, e *Edge, l link) {
 
 	s := g.snapshot.Service(l.to.ObjectName)
 	if s != nil {
-		var ports []string
-		for _, port := range s.Ports {
-			ports = append(ports, portText(port))
-		}
 		p.ID = fmt.Sprintf("missing %d/%s", l.port, l.protocol)
-		p.Cause += model.PrefixIfNotEmpty(", only ", plural.List(ports, maxEdgeLabels))
+		p.Cause += model.PrefixIfNotEmpty(", only ", plural.List(portTexts(s.Ports), maxEdgeLabels))
 		p.Fix = "restore the Service's port and protocol, or change the client"
 		if to.Outcome == Fails { // probably the same edit has broken the Service
 			e.Verdict = to.Verdict

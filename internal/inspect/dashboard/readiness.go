@@ -42,6 +42,15 @@ func serviceReadiness(s *model.Service) (r readiness) {
 
 func portText(p model.Port) string { return fmt.Sprintf("%d/%s", p.Port, p.Protocol) }
 
+// portTexts never returns nil, which the page would get as null.
+func portTexts(ports []model.Port) []string {
+	texts := []string{}
+	for _, p := range ports {
+		texts = append(texts, portText(p))
+	}
+	return texts
+}
+
 func (r readiness) allPortsReady() bool { return r.ready > 0 && len(r.portsWithoutEndpoints) == 0 }
 
 // String summarizes the readiness, as in "2 of 3 endpoints ready". If there are ready endpoints but a port has none, it

@@ -319,7 +319,7 @@ func (c Config) describeService(svc *model.Service, conflicts []string) Service 
 		Type:         svc.Type.String(),
 		Selector:     svc.Selector,
 		ExternalName: svc.ExternalName,
-		Ports:        []string{},
+		Ports:        portTexts(svc.Ports),
 		Frontends:    []Frontend{},
 		Backends:     []Backend{},
 		NodeLocal:    c.NodeLocalServices[svc.Name],
@@ -335,10 +335,6 @@ func (c Config) describeService(svc *model.Service, conflicts []string) Service 
 	}
 	if svc.Headless {
 		out.Type = "headless"
-	}
-
-	for _, p := range svc.Ports {
-		out.Ports = append(out.Ports, portText(p))
 	}
 
 	for _, f := range svc.Frontends {

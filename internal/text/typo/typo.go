@@ -16,7 +16,7 @@ func IsSimilar(a, b string) bool {
 	return a != b && abs(len(a)-len(b)) <= limit && editDistance(a, b) <= limit
 }
 
-// IsOneEditApart is a stricter IsSimilar, for numbers, of which many are alike.
+// IsOneEditApart is stricter than IsSimilar. Use it for numbers, because many unrelated numbers look similar.
 func IsOneEditApart(a, b string) bool { return editDistance(a, b) == 1 }
 
 // ContainsWords reports whether name contains every dash-separated word of short, in any order. It finds names to which

@@ -39,7 +39,6 @@ export interface Edge extends Verdict {
 }
 
 export interface ServiceMap {
-  basis: "reading" | "flows" | "objects";
   boxes: Box[];
   edges: Edge[];
   moreBoxes?: number;
