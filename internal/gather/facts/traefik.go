@@ -2,6 +2,7 @@ package facts
 
 import (
 	"fmt"
+	"slices"
 
 	"minato/internal/model"
 )
@@ -15,6 +16,7 @@ type TraefikRoute struct {
 	Priority    int
 	EntryPoints []string
 	TLS         bool
+	Protection  Protection       // from its Middlewares and its TLSOption
 	Backends    []TraefikBackend // includes the backends of its TraefikServices
 	// Problems are errors that make Traefik skip the route.
 	Problems []ThirdPartyProblem
@@ -39,6 +41,14 @@ func (r *TraefikRoute) Protocol() model.Protocol {
 		return model.UDP
 	}
 	return model.TCP
+}
+
+// SecureEntryPoint is the entry point at which Traefik's chart enables TLS for all routes.
+const SecureEntryPoint = "websecure"
+
+// HasOnlySecureEntryPoint reports whether the route probably has TLS even if it does not ask for it.
+func (r *TraefikRoute) HasOnlySecureEntryPoint() bool {
+	return slices.Equal(r.EntryPoints, []string{SecureEntryPoint})
 }
 
 // Field returns the path of the route within its object.

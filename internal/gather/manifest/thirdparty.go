@@ -12,7 +12,7 @@ import (
 // for an address or a port would be misleading.
 func (s *Set) readThirdParty(o *object, originalJSON []byte) {
 	v := thirdparty.NewObject(o.apiGroup(), o.kind, model.ObjectName{Namespace: o.namespace, Name: o.name}, originalJSON)
-	v.HasPlaceholders = len(o.variables) > 0
+	v.Variables = o.variablesByField()
 	v.Written = originalJSON
 	if !thirdparty.IsPolicyGroup(v.Group) {
 		v.JSON = o.json
@@ -22,6 +22,14 @@ func (s *Set) readThirdParty(o *object, originalJSON []byte) {
 	o.namespace = v.Ref.Namespace
 	o.thirdParty = &v
 	s.addObject(o)
+}
+
+func (o *object) variablesByField() map[string]string {
+	byField := map[string]string{}
+	for _, v := range o.variables {
+		byField[v.field] = v.variable
+	}
+	return byField
 }
 
 // collectThirdParty fills the ThirdParty field of each Set. Traefik's configuration is gathered from all roots, because

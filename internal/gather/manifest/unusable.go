@@ -21,7 +21,7 @@ func (s *Set) UnusableSettings() (mistakes []PodMistake) {
 		}
 
 		resource := thirdparty.NewObject(o.apiGroup(), o.kind, o.ref().ObjectName, o.json)
-		resource.HasPlaceholders = len(o.variables) > 0
+		resource.Variables = o.variablesByField()
 		for _, m := range thirdparty.MonitoringMistakes(resource) {
 			mistakes = append(mistakes, o.likelyMistake(m.Field, m.Finding))
 		}

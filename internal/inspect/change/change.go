@@ -2,7 +2,7 @@
 //
 //	findings ──► those that are new or worse
 //	calls ─────► those that worked, and now fail or are unknown
-//	exposures ─► URLs and Service ports that were added or removed, or lost protection
+//	exposures ─► URLs and Service ports that were added or removed, and requests that lost protection
 //	pairs ─────► workloads that policies now keep from a Service port, or let through
 //
 // A repository may have several variants of an object. Each is compared with the variant in the root of the same name.

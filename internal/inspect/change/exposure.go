@@ -3,30 +3,59 @@ package change
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"regexp"
 	"slices"
 	"strings"
 
 	"minato/internal/gather/facts"
 	"minato/internal/gather/manifest"
+	"minato/internal/gather/thirdparty"
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
 	"minato/internal/model/netpol"
 )
 
-// exposure is a URL or a Service port that clients outside the cluster can reach.
+// exposure is a URL or a Service port that clients outside the cluster can reach at one entrance.
 type exposure struct {
 	facts.Protection
+	// allowlistOfFilters is the allowlist without the ranges that a Traefik rule matches on.
+	allowlistOfFilters []string
+	hasTLS             netpol.Tristate
+	servesPlainHTTP    netpol.Tristate // without a redirect to HTTPS
+
 	// address is HOST/PATH for a URL, whichever kind of object serves it.
-	address    string
-	isURL      bool // address can be requested as it is
-	object     model.ObjectRef
-	backends   []model.ServiceName
-	hasTLS     netpol.Tristate
-	cluster    *Cluster
-	rule       requestRule
-	isRedirect bool // takes requests from other rules, but exposes no backend
-	isCanary   bool // has the protection of its main Ingress, whatever its own annotations say
+	address          string
+	isURL            bool // address can be requested as it is
+	object           model.ObjectRef
+	backends         []model.ServiceName
+	cluster          *Cluster
+	isRedirect       bool // takes requests from other rules, but exposes no backend
+	isCanary         bool // has the protection of its main Ingress, whatever its own annotations say
+	isDefaultBackend bool
+
+	match
+	entrance            entrance
+	rank                precedence
+	ownsHost            bool // requests for the host never fall back to a wildcard
+	hasOneLabelWildcard bool // *.test does not cover a.b.test
+
+	// newRuleTable sets these. Rules with the same signature differ at most in their objects.
+	matchKey, signature string
+}
+
+func (e *exposure) setURL(host, path string) {
+	e.address = cmp.Or(host, "*") + cmp.Or(path, "/")
+	e.host = host
+	e.path = cmp.Or(path, "/")
+	e.isURL = host != "" && !strings.ContainsAny(e.address, `*(^$\`)
+}
+
+// setAddress is for an exposure without URLs, which competes only with those of the same address.
+func (e *exposure) setAddress(address string) {
+	e.address = address
+	e.match = match{host: address, pathType: model.PathExact}
+	e.isURL = false
 }
 
 // exposureLister collects the exposures of one cluster.
@@ -61,14 +90,6 @@ func (l *exposureLister) add(e exposure) {
 	l.exposures = append(l.exposures, &e)
 }
 
-func (l *exposureLister) addURL(e exposure, host, path string) {
-	e.address = cmp.Or(host, "*") + cmp.Or(path, "/")
-	e.rule.host = strings.ToLower(host)
-	e.rule.path = cmp.Or(path, "/")
-	e.isURL = host != "" && !strings.ContainsAny(e.address, `*(^$\`)
-	l.add(e)
-}
-
 func (l *exposureLister) addServices() {
 	for s := range l.World.Snapshot.Services() {
 		isExternal := func(f model.Frontend) bool { return f.Kind != model.ClusterIP }
@@ -82,7 +103,7 @@ func (l *exposureLister) addServices() {
 			e.Allowlist = append(e.Allowlist, model.Strings(s.SourceRanges)...)
 		}
 		for _, port := range s.Ports {
-			e.address = formatServicePort(s.Name, port)
+			e.setAddress(formatServicePort(s.Name, port))
 			l.add(e)
 		}
 	}
@@ -96,68 +117,134 @@ func formatServicePort(name model.ServiceName, port model.Port) string {
 var tlsAnnotationPattern = regexp.MustCompile(`/(router\.tls|force-ssl-redirect|ssl-passthrough)=true$|` +
 	`/router\.entrypoints=(websecure|https)$|/(certificate-arn|managed-certificates|pre-shared-cert)=.`)
 
+// ingressHosts holds the settings of a host, which apply to the paths of all its Ingresses.
+type ingressHosts struct {
+	hasCertificate  map[string]bool
+	verifiesClients map[[2]string]bool // by class and host; only in ingress-nginx
+}
+
 func (l *exposureLister) addIngresses() {
-	// A certificate belongs to the host, so it also serves the paths of other Ingresses.
-	// The same holds for ingress-nginx's client certificates, within a class.
-	tlsHosts := map[string]bool{}
-	verifiedHosts := map[[2]string]bool{}
+	hosts := ingressHosts{map[string]bool{}, map[[2]string]bool{}}
 	for ing := range l.World.Snapshot.Ingresses() {
 		tls := ing.Policy().TLS
 		isTraefik := l.protections.ControllerOf(ing.Class) == manifest.TraefikController
 		if !isTraefik && tls.HasClientAuth() && tls.ClientAuth.Mode == model.ClientAuthRequired {
 			for _, rule := range ing.Rules {
-				verifiedHosts[[2]string{ing.Class, rule.Host}] = true
+				hosts.verifiesClients[[2]string{ing.Class, rule.Host}] = true
 			}
 		}
 		for _, tls := range ing.TLS {
 			for _, host := range tls.Hosts {
-				tlsHosts[host] = true
+				hosts.hasCertificate[host] = true
 			}
 		}
 	}
 
 	for ing := range l.World.Snapshot.Ingresses() {
-		e := exposure{object: model.ObjectRef{Kind: "Ingress", ObjectName: ing.Name}}
-		controller := l.protections.ControllerOf(ing.Class)
-		protection := l.ingressProtection(e.object, ing, controller)
-		e.isCanary = ing.Canary != nil && controller != manifest.TraefikController
-		e.rule.entrances = []string{"class " + ing.Class}
-		e.rule.ownsHost = controller != manifest.TraefikController
+		l.addIngress(ing, hosts)
+	}
+}
 
-		coversAllHosts := slices.ContainsFunc(ing.TLS, func(tls model.IngressTLS) bool { return len(tls.Hosts) == 0 })
-		for key, value := range l.Set.Annotations(e.object) {
-			coversAllHosts = coversAllHosts || tlsAnnotationPattern.MatchString(key+"="+value)
-		}
-
-		addPath := func(host, path string, pathType model.PathType, backend model.IngressBackend) {
-			e.Protection = protection
-			e.HasClientCertificate = e.HasClientCertificate || verifiedHosts[[2]string{ing.Class, host}]
-			e.rule.pathType = pathType
-			if strings.ContainsAny(path, `*(^$\[`) {
-				e.rule.pathType = model.PathRegex
-			}
-
-			_, domain, _ := strings.Cut(host, ".")
-			e.hasTLS = netpol.FromBool(coversAllHosts || tlsHosts[host] || tlsHosts["*."+domain])
-			e.backends = []model.ServiceName{{Namespace: ing.Name.Namespace, Name: backend.Service}}
-			l.addURL(e, host, path)
-		}
-		for _, rule := range ing.Rules {
-			for _, path := range rule.Paths {
-				addPath(rule.Host, path.Path, path.Type, path.Backend)
-			}
-		}
-		if ing.DefaultBackend != nil && len(ing.Rules) == 0 {
-			addPath("", "/", model.PathPrefix, *ing.DefaultBackend)
+func (l *exposureLister) addIngress(ing *model.Ingress, hosts ingressHosts) {
+	for _, rule := range ing.Rules {
+		e := l.describeIngressHost(ing, rule.Host, hosts)
+		for _, path := range rule.Paths {
+			l.addIngressPath(e, ing, path)
 		}
 	}
+	if ing.DefaultBackend == nil {
+		return
+	}
+
+	// Traefik uses a default backend for all hosts, and others for the hosts of its Ingress.
+	rules := ing.Rules
+	if len(rules) == 0 || l.protections.ControllerOf(ing.Class) == manifest.TraefikController {
+		rules = []model.IngressRule{{}}
+	}
+	for _, rule := range rules {
+		e := l.describeIngressHost(ing, rule.Host, hosts)
+		e.isDefaultBackend = true
+		l.addIngressPath(e, ing, model.IngressPath{Path: "/", Type: model.PathPrefix, Backend: *ing.DefaultBackend})
+	}
+}
+
+// describeIngressHost returns what the paths of an Ingress have in common for one host.
+func (l *exposureLister) describeIngressHost(ing *model.Ingress, host string, hosts ingressHosts) exposure {
+	e := exposure{object: model.ObjectRef{Kind: "Ingress", ObjectName: ing.Name}, hasOneLabelWildcard: true}
+	controller := l.protections.ControllerOf(ing.Class)
+	e.host = strings.ToLower(host)
+	e.entrance.proxy = "class " + ing.Class
+	e.ownsHost = controller != manifest.TraefikController
+	e.isCanary = ing.Canary != nil && controller != manifest.TraefikController
+
+	_, domain, _ := strings.Cut(host, ".")
+	hasTLS := hosts.hasCertificate[host] || hosts.hasCertificate["*."+domain] ||
+		slices.ContainsFunc(ing.TLS, func(tls model.IngressTLS) bool { return len(tls.Hosts) == 0 })
+	for key, value := range l.Set.Annotations(e.object) {
+		hasTLS = hasTLS || tlsAnnotationPattern.MatchString(key+"="+value)
+	}
+	e.hasTLS = netpol.FromBool(hasTLS)
+
+	switch isRedirectOff := ing.Policy().HTTPSRedirect == model.RedirectNever; {
+	case !hasTLS, isRedirectOff && l.protections.NginxAnnotation(e.object, "ssl-redirect") != "":
+		e.servesPlainHTTP = netpol.Yes
+	case isRedirectOff: // another controller decides
+		e.servesPlainHTTP = netpol.Unknown
+	}
+
+	e.Protection = l.ingressProtection(e.object, ing, controller, hasTLS)
+	e.HasClientCertificate = e.HasClientCertificate || hosts.verifiesClients[[2]string{ing.Class, host}]
+	return e
+}
+
+func (l *exposureLister) addIngressPath(e exposure, ing *model.Ingress, path model.IngressPath) {
+	e.setURL(e.host, path.Path)
+	e.backends = []model.ServiceName{{Namespace: ing.Name.Namespace, Name: path.Backend.Service}}
+	e.pathType = path.Type
+	if strings.ContainsAny(e.path, `*(^$\[`) || (ing.UseRegex && strings.ContainsAny(e.path, "+?|")) {
+		e.setPathRegexp("^(?:%s)")
+	}
+
+	e.rank = rankHostAndPath(e.match)
+	copies := []exposure{e}
+	if l.protections.ControllerOf(ing.Class) == manifest.TraefikController {
+		router := thirdparty.IngressRouter(l.Set.Annotations(e.object), e.host, e.path)
+		e.rank = precedence{router.Priority}
+		if e.pathType == model.PathExact {
+			e.rank[1] = 1
+		}
+		copies = atEntryPoints(e, router)
+	}
+
+	for _, e := range copies {
+		if e.isDefaultBackend {
+			e.rank = precedence{math.MinInt, len(e.host)}
+		}
+		l.add(e)
+	}
+}
+
+// rankHostAndPath prefers the more specific host, then an exact path, and then the longer path.
+func rankHostAndPath(m match) precedence {
+	r := precedence{len(m.host), 0, len(m.path)}
+	if strings.HasPrefix(m.host, "*") {
+		r[0]-- // *.test is as long as a.test
+	}
+
+	switch m.pathType {
+	case model.PathExact:
+		r[1] = 1
+	case model.PathPrefix:
+		r[2] = max(1, len(strings.TrimSuffix(m.path, "/")))
+	}
+	return r
 }
 
 // ingressProtection combines the annotations that minato evaluates with those that it only recognizes.
 func (l *exposureLister) ingressProtection(
-	ref model.ObjectRef, ing *model.Ingress, controller manifest.Controller,
+	ref model.ObjectRef, ing *model.Ingress, controller manifest.Controller, hasTLS bool,
 ) facts.Protection {
-	p := l.protections.OfIngress(ref, controller)
+	p := l.protections.OfIngress(ref, controller, hasTLS)
 	if controller == manifest.TraefikController {
 		return p
 	}
@@ -196,171 +283,110 @@ func accessProtection(access *model.AccessControl) facts.Protection {
 	}
 }
 
-// addRoute adds the rules of a Gateway API route, once for each parent.
+// addRoute adds the rules of a Gateway API route, once for each listener.
 func (l *exposureLister) addRoute(route *model.Route) {
-	filters := l.protections.OfRules(route.Ref)
+	filters := l.protections.OfFilters(route.Ref)
 	for _, parent := range route.Parents {
 		if parent.Gateway.Name == "" {
 			continue // a route of a service mesh
 		}
 
-		gateway, hasTLS, hosts := l.describeParent(parent)
-		if len(route.Hostnames) > 0 {
-			hosts = route.Hostnames
-		}
-
-		for i, rule := range route.Rules {
-			e := exposure{object: route.Ref, hasTLS: hasTLS, Protection: l.protections.OfObject(route.Ref, rule.Name)}
-			e.isRedirect = len(rule.Backends) == 0 && rule.Problem == ""
-			for _, attachment := range parent.Attachments {
-				e.rule.entrances = append(e.rule.entrances, parent.Gateway.String()+" "+attachment.Listener.Name)
-			}
-			if len(parent.Attachments) == 0 {
-				e.rule.entrances = []string{parent.Gateway.String()}
-			}
-
-			e.Add(gateway)
-			e.Add(filters[i])
-			e.Add(accessProtection(rule.Policy.Access))
-			e.HasLogin = e.HasLogin || rule.Auth != nil
-			for _, backend := range rule.Backends {
-				e.backends = append(e.backends, backend.Service)
-			}
-
-			if len(rule.Matches) == 0 {
-				e.address = route.Ref.String()
-				l.add(e)
-			}
-			for _, host := range hosts {
-				for _, match := range rule.Matches {
-					e.rule.pathType = match.Type
-					e.rule.condition = describeCondition(match)
-					l.addURL(e, host, match.Path)
-				}
+		for _, listener := range l.describeListeners(parent) {
+			for i, rule := range route.Rules {
+				e := listener
+				e.object = route.Ref
+				e.Add(filters[i])
+				l.addRouteRule(e, route, rule)
 			}
 		}
 	}
 }
 
-// describeParent returns the protection and the hosts that a route gets from the listeners of a Gateway.
-func (l *exposureLister) describeParent(
-	parent model.RouteParent,
-) (p facts.Protection, hasTLS netpol.Tristate, hosts []string) {
-	gateway, _ := l.World.Snapshot.GatewayAPI.Gateways.Get(parent.Gateway)
-	if gateway == nil || l.World.Assumptions[gateway.Ref].Synthesized || len(parent.Attachments) == 0 {
-		return facts.Protection{IsIncomplete: len(parent.Attachments) == 0}, netpol.Unknown, []string{""}
+// addRouteRule adds a rule of a route. e describes its listener.
+func (l *exposureLister) addRouteRule(e exposure, route *model.Route, rule model.RouteRule) {
+	e.isRedirect = len(rule.Backends) == 0 && rule.Problem == ""
+	e.Add(l.protections.OfObject(route.Ref, rule.Name))
+	e.Add(accessProtection(rule.Policy.Access))
+	e.HasLogin = e.HasLogin || rule.Auth != nil
+	for _, backend := range rule.Backends {
+		e.backends = append(e.backends, backend.Service)
 	}
 
-	p.Allowlist = model.Strings(gateway.SourceRanges)
-	for _, attachment := range parent.Attachments {
-		hosts = append(hosts, attachment.Hostname)
-		p.Add(l.protections.OfObject(gateway.Ref, attachment.Listener.Name))
-
-		i := slices.IndexFunc(gateway.Listeners, func(a *model.Listener) bool { return a.Ref == attachment.Listener })
-		if i < 0 { // a listener of a ListenerSet
-			hasTLS = max(hasTLS, netpol.Unknown)
-			continue
-		}
-
-		listener := gateway.Listeners[i]
-		hasTLS = max(hasTLS, netpol.FromBool(listener.Protocol == model.ListenHTTPS || listener.Protocol == model.ListenTLS))
-		if listener.ClientValidation != nil && !listener.ClientValidation.Optional {
-			p.HasClientCertificate = true
-		}
-	}
-	return p, hasTLS, hosts
-}
-
-func (l *exposureLister) addTraefikRoutes() {
-	middlewares := map[model.ObjectRef]map[int]facts.Protection{}
-	for _, route := range l.World.ThirdParty.Routes {
-		if middlewares[route.Ref] == nil {
-			middlewares[route.Ref] = l.protections.OfRules(route.Ref)
-		}
-
-		// Traefik's chart enables TLS for the whole entry point websecure.
-		e := exposure{object: route.Ref, Protection: middlewares[route.Ref][route.Index]}
-		e.hasTLS = netpol.FromBool(route.TLS || slices.Equal(route.EntryPoints, []string{"websecure"}))
-		e.isRedirect = e.RedirectsToHTTPS && e.hasTLS == netpol.FromBool(false)
-		for _, backend := range route.Backends {
-			e.backends = append(e.backends, backend.Service)
-		}
-
-		e.rule.priority = route.Priority
-		e.rule.entrances = route.EntryPoints
-		if len(route.EntryPoints) == 0 {
-			e.rule.entrances = []string{"web", "websecure"}
-		}
-		for _, term := range expandMatcher(route.Match) {
-			l.addTraefikTerm(e, route, term)
-		}
-	}
-}
-
-// addTraefikTerm adds one alternative of a rule, whose matchers must all match.
-func (l *exposureLister) addTraefikTerm(e exposure, route *facts.TraefikRoute, term []facts.TraefikMatcher) {
-	var hosts, conditions []string
-	paths := []string{"/"}
-	e.rule.pathType = model.PathStringPrefix
-	for _, m := range term {
-		if pathType, isPath := traefikPathTypes[m.Name]; isPath {
-			paths = m.Args
-			e.rule.pathType = pathType
-		} else if m.Name == "host" {
-			hosts = m.Args
-		} else if m.Name == "clientip" {
-			e.Add(facts.Protection{Allowlist: m.Args})
-			conditions = append(conditions, m.Name) // without the ranges, which are compared as an allowlist
-		} else {
-			conditions = append(conditions, fmt.Sprint(m))
-		}
-	}
-	e.rule.condition = strings.Join(difference(conditions, nil), " ")
-
-	if len(hosts) == 0 {
-		entryPoints := strings.Join(slices.Sorted(slices.Values(route.EntryPoints)), ",")
-		e.address = strings.TrimSpace(route.Rule + model.PrefixIfNotEmpty(" at entry point ", entryPoints))
+	if len(rule.Matches) == 0 {
+		e.setAddress(route.Ref.String())
 		l.add(e)
+		return
+	}
+
+	listenerHost := e.host
+	hosts := model.Attachment{Hostname: listenerHost}.Hostnames(route.Hostnames)
+	if len(route.Hostnames) == 0 {
+		hosts = []string{listenerHost}
 	}
 	for _, host := range hosts {
-		for _, path := range paths {
-			l.addURL(e, host, path)
+		if model.HostnameCovers(host, listenerHost) {
+			host = listenerHost
+		}
+
+		for _, m := range rule.Matches {
+			e.match = convertRouteMatch(m)
+			e.setURL(host, m.Path)
+			e.rank = rankHostAndPath(e.match)
+			copy(e.rank[3:], []int{min(len(m.Method), 1), len(m.Headers), len(m.Query)})
+			l.add(e)
 		}
 	}
 }
 
-var traefikPathTypes = map[string]model.PathType{
-	"path": model.PathExact, "pathprefix": model.PathStringPrefix, "pathregexp": model.PathRegex,
-}
+func convertRouteMatch(m model.RouteMatch) match {
+	converted := match{path: m.Path, pathType: m.Type}
+	if m.Type == model.PathRegex {
+		converted.setPathRegexp("^(?:%s)$")
+	}
 
-// maxTerms limits the alternatives of one Traefik rule, whose number can grow exponentially.
-const maxTerms = 1000
-
-// expandMatcher rewrites a Traefik rule as alternatives, each a list of functions or negations that must all match.
-func expandMatcher(m facts.TraefikMatcher) (terms [][]facts.TraefikMatcher) {
-	switch m.Name {
-	case "||":
-		for _, part := range m.Parts { // an unreadable rule has none
-			terms = append(terms, expandMatcher(part)...)
-		}
-		return terms
-	case "&&":
-		right := expandMatcher(m.Parts[1])
-		for _, a := range expandMatcher(m.Parts[0]) {
-			for _, b := range right[:min(len(right), maxTerms-len(terms))] {
-				terms = append(terms, slices.Concat(a, b))
+	if m.Method != "" {
+		converted.conditions = []condition{{"method", m.Method}}
+	}
+	addValues := func(kind string, values []model.ValueMatch) {
+		for _, v := range values {
+			key := kind + " " + v.Name
+			if v.Regexp != nil { // may hold together with a plain value
+				key = kind + "regexp " + v.Name
 			}
+			converted.conditions = append(converted.conditions, condition{key, v.Value})
 		}
-		return terms
 	}
-	return [][]facts.TraefikMatcher{{m}}
+	addValues("header", m.Headers)
+	addValues("query", m.Query)
+	return converted
 }
 
-// describeCondition returns what a match requires besides the path.
-func describeCondition(match model.RouteMatch) string {
-	condition := match.Method
-	for _, value := range slices.Concat(match.Headers, match.Query) {
-		condition += " " + value.Name + "=" + value.Value
+// describeListeners returns the entrance, the host and the protection that a route gets from each of its listeners.
+func (l *exposureLister) describeListeners(parent model.RouteParent) (listeners []exposure) {
+	unknown := exposure{hasTLS: netpol.Unknown, entrance: entrance{proxy: "Gateway " + parent.Gateway.String()}}
+	gateway, _ := l.World.Snapshot.GatewayAPI.Gateways.Get(parent.Gateway)
+	if gateway == nil || l.World.Assumptions[gateway.Ref].Synthesized || len(parent.Attachments) == 0 {
+		unknown.IsIncomplete = len(parent.Attachments) == 0
+		return []exposure{unknown}
 	}
-	return condition
+
+	for _, attachment := range parent.Attachments {
+		e := unknown
+		e.host = attachment.Hostname
+		e.entrance.port = attachment.Listener.Name
+		e.Allowlist = model.Strings(gateway.SourceRanges)
+		e.Add(l.protections.OfObject(gateway.Ref, attachment.Listener.Name))
+
+		// The Gateway lacks the listeners of a ListenerSet.
+		i := slices.IndexFunc(gateway.Listeners, func(a *model.Listener) bool { return a.Ref == attachment.Listener })
+		if i >= 0 {
+			listener := gateway.Listeners[i]
+			e.entrance.port = fmt.Sprint(listener.Port)
+			e.hasTLS = netpol.FromBool(listener.Protocol == model.ListenHTTPS || listener.Protocol == model.ListenTLS)
+			e.servesPlainHTTP = netpol.FromBool(listener.Protocol == model.ListenHTTP)
+			e.HasClientCertificate = listener.ClientValidation != nil && !listener.ClientValidation.Optional
+		}
+		listeners = append(listeners, e)
+	}
+	return listeners
 }

@@ -20,6 +20,16 @@ type effect struct {
 	text     string // is followed by the addresses
 }
 
+func (e effect) isLoss() bool { return e.code == model.ProtectionLost && e.severity != check.Note }
+
+// doubted turns a certain loss into a warning.
+func (e effect) doubted() effect {
+	if e.severity != check.Broken {
+		return e
+	}
+	return effect{check.Doubtful, e.code, "may have " + e.text}
+}
+
 // effectGroups collects the addresses of each object that have the same effect, so that they share an entry.
 type effectGroups struct {
 	order     []effectGroup
@@ -32,66 +42,61 @@ type effectGroup struct {
 	cluster *Cluster
 }
 
-func (g *effectGroups) add(what effect, e *exposure) {
+func (g *effectGroups) add(what effect, e *exposure, address string) {
 	key := effectGroup{what, e.object, e.cluster}
 	if g.addresses[key] == nil {
 		g.order = append(g.order, key)
 	}
-	g.addresses[key] = append(g.addresses[key], e.address)
+	g.addresses[key] = append(g.addresses[key], address)
 }
 
-func indexExposures(tree Tree) (all []*exposure, index variants[string, *exposure]) {
-	index = variants[string, *exposure]{}
-	for _, cluster := range tree.Merged {
-		for _, e := range listExposures(cluster) {
-			all = append(all, e)
-			if !e.isRedirect && !e.isCanary {
-				index.add(e.address, cluster.Root, e)
-			}
+// addHandovers adds the first sample for each effect and pair of addresses. It returns the addresses of the rules that
+// take part in a loss.
+func (g *effectGroups) addHandovers(handovers []handover) (isInLoss map[string]bool) {
+	type key struct {
+		effectGroup
+		from, to string
+	}
+
+	// Put certain losses first, so that they hide the same loss as a warning.
+	slices.SortStableFunc(handovers, func(a, b handover) int {
+		return model.CompareBool(a.severity != check.Broken, b.severity != check.Broken)
+	})
+
+	isInLoss = map[string]bool{}
+	seen := map[key]bool{}
+	for _, h := range handovers {
+		k := key{effectGroup{h.doubted(), h.now.object, h.now.cluster}, h.old.address, h.now.address}
+		if seen[k] {
+			continue
+		}
+		seen[k] = true
+
+		g.add(h.effect, h.now, h.address)
+		if h.isLoss() {
+			isInLoss[h.old.address] = true
+			isInLoss[h.now.address] = true
 		}
 	}
-	return all, index
+	return isInLoss
 }
 
 // compareExposures reports the URLs and Service ports that were added or removed, that lost protection, or that fail.
 func (c *comparison) compareExposures() {
-	before, oldIndex := indexExposures(c.before)
-	after, newIndex := indexExposures(c.after)
-	c.nameLostURLs(after, oldIndex)
+	before, after := indexExposures(c.before), indexExposures(c.after)
+	c.nameLostURLs(after.served, before.byAddress)
 
 	groups := effectGroups{addresses: map[effectGroup][]string{}}
-	requests := requestComparison{indexHosts(before), indexHosts(after), &groups}
-	for _, e := range after {
-		if e.isRedirect || e.isCanary {
-			continue
-		}
-
-		old := oldIndex.counterparts(e.address, e.cluster.Root)
-		isLoss := !hasSameRule(old, e) && requests.compare(e, e.rule.condition)
-		if len(old) == 0 {
-			if !isLoss {
-				groups.add(effect{check.Note, model.ExposureAdded, "now reachable from outside" + describeProtection(e)}, e)
-			}
-			continue
-		}
-
-		// Several objects may serve one address, such as an internal and a public one. Prefer the same object.
-		old = prefer(old, func(o *exposure) bool { return o.object == e.object })
-		old = prefer(old, func(o *exposure) bool { return o.rule.condition == e.rule.condition || o.rule.condition == "" })
-		old = prefer(old, func(o *exposure) bool { return o.rule.condition == e.rule.condition })
-		for _, what := range commonEffects(old, e) {
-			groups.add(what, e)
+	isInLoss := groups.addHandovers(compareRequests(before, after))
+	for _, e := range after.served {
+		if len(before.byAddress[e.address]) == 0 && !isInLoss[e.address] {
+			text := "now reachable from outside" + describeProtection(e)
+			groups.add(effect{check.Note, model.ExposureAdded, text}, e, e.address)
 		}
 	}
-	for _, e := range before {
-		if e.isRedirect || e.isCanary {
-			continue
-		}
-
-		// Requests that miss the condition of a removed rule never had its protection, so judge only plain requests.
-		isLoss := !hasSameRule(newIndex.counterparts(e.address, e.cluster.Root), e) && requests.compare(e, "")
-		if len(newIndex[e.address]) == 0 && !isLoss {
-			groups.add(effect{check.Note, model.ExposureRemoved, "no longer reachable from outside"}, e)
+	for _, e := range before.served {
+		if len(after.byAddress[e.address]) == 0 && !isInLoss[e.address] {
+			groups.add(effect{check.Note, model.ExposureRemoved, "no longer reachable from outside"}, e, e.address)
 		}
 	}
 
@@ -113,29 +118,11 @@ func (c *comparison) compareExposures() {
 	}
 }
 
-// prefer returns the exposures that pass a test, or all of them if none does.
-func prefer(all []*exposure, isPreferred func(*exposure) bool) []*exposure {
-	if !slices.ContainsFunc(all, isPreferred) {
-		return all
-	}
-	return slices.DeleteFunc(slices.Clone(all), func(e *exposure) bool { return !isPreferred(e) })
-}
-
 func describeProtection(e *exposure) string {
 	if len(e.Allowlist)+len(e.Recognized) > 0 || e.HasLogin || e.HasClientCertificate {
 		return ", with access control"
 	}
 	return ""
-}
-
-// commonEffects returns the effects that replacing each of the old exposures with e has.
-func commonEffects(old []*exposure, e *exposure) []effect {
-	common := listEffects(old[0], e)
-	for _, other := range old[1:] {
-		effects := listEffects(other, e)
-		common = slices.DeleteFunc(common, func(what effect) bool { return !slices.Contains(effects, what) })
-	}
-	return common
 }
 
 // listEffects compares the protection of one address. A loss is only a warning if something that minato cannot evaluate
@@ -174,8 +161,15 @@ func listEffects(old, now *exposure) (effects []effect) {
 	if old.HasClientCertificate && !now.HasClientCertificate {
 		lose("its check of client certificates", isCertain && (old.HasLogin || !now.HasLogin))
 	}
-	if old.hasTLS == netpol.Yes && now.hasTLS == netpol.No {
+
+	switch isPlainer := now.servesPlainHTTP > old.servesPlainHTTP; {
+	case old.hasTLS != netpol.Yes:
+	case now.hasTLS == netpol.No:
 		lose("TLS", true)
+	case isPlainer && now.servesPlainHTTP == netpol.Yes:
+		effects = append(effects, effect{check.Doubtful, model.ProtectionLost, "now also served over plain HTTP"})
+	case isPlainer && old.entrance.proxy == now.entrance.proxy: // another proxy may redirect all requests itself
+		effects = append(effects, effect{check.Doubtful, model.ProtectionLost, "may now also be served over plain HTTP"})
 	}
 
 	isReplaced := len(gained) > 0 || (now.HasLogin && !old.HasLogin) || (len(now.Allowlist) > 0 && len(old.Allowlist) == 0)
@@ -209,8 +203,10 @@ const maxTracedURLs = 5
 // nameLostURLs adds to each new finding the URLs of its object that worked before, and now fail.
 func (c *comparison) nameLostURLs(after []*exposure, oldIndex variants[string, *exposure]) {
 	byObject := map[model.ObjectRef][]*exposure{}
-	for _, e := range after {
-		if e.isURL && !e.isRedirect && len(oldIndex[e.address]) > 0 {
+	for i, e := range after {
+		isOtherEntrance := i > 0 && after[i-1].address == e.address && after[i-1].object == e.object &&
+			slices.Equal(after[i-1].backends, e.backends)
+		if e.isURL && !isOtherEntrance && len(oldIndex[e.address]) > 0 {
 			byObject[e.object] = append(byObject[e.object], e)
 			for _, backend := range e.backends {
 				byObject[explain.ServiceRef(backend)] = append(byObject[explain.ServiceRef(backend)], e)

@@ -2,183 +2,307 @@ package change
 
 import (
 	"cmp"
-	"regexp"
+	"maps"
 	"slices"
-	"strings"
 
 	"minato/internal/inspect/explain/check"
 	"minato/internal/model"
 )
 
-// requestRule says which requests an exposure takes. Its path is empty if the exposure is not a URL.
-type requestRule struct {
-	host, path string // host may be a wildcard, or empty for all hosts
-	pathType   model.PathType
-	condition  string   // identifies what else must match, such as a method
-	priority   int      // only Traefik's routes have one
-	entrances  []string // the class, listeners or entry points; rules compete only within one of them
-	ownsHost   bool     // requests for the host never fall back to a wildcard
+// The limit on steps keeps the cost linear even if most rules overlap. A step compares one rule with one request.
+const (
+	minStepLimit = 5_000_000
+	stepsPerRule = 500
+)
+
+// handover is an effect on the requests that old served before, and that now serves after the change.
+type handover struct {
+	effect
+	old, now *exposure
+	address  string
 }
 
-func hasSameRule(others []*exposure, e *exposure) bool {
-	return slices.ContainsFunc(others, func(o *exposure) bool {
-		return o.rule.pathType == e.rule.pathType && o.rule.condition == e.rule.condition &&
-			o.rule.priority == e.rule.priority && slices.Equal(o.rule.entrances, e.rule.entrances)
-	})
+// tableDiff compares the rules that win the same requests in two clusters.
+//
+// A request can only change hands if its old or its new winner has changed. The most general request that both winners
+// take then has the same winners. So it is enough to try the host and the path of each rule, with the conditions of up
+// to two rules.
+type tableDiff struct {
+	before, after *ruleTable
+	changed       map[string][]*exposure // by host: the rules that only one table has; filled on demand
+	stepsLeft     *int                   // shared by all clusters
 }
 
-// request is a sample request. In its host and path, "*" stands for a name that no rule mentions.
-type request struct{ host, path, condition string }
+func (d *tableDiff) hasChanged(e *exposure) bool { return !d.before.has(e) || !d.after.has(e) }
 
-func (r requestRule) samples(condition string) []request {
-	switch {
-	case r.path == "", r.pathType == model.PathRegex:
-		return nil
-	case r.pathType == model.PathExact:
-		return []request{{r.host, r.path, condition}}
+func (d *tableDiff) rulesOf(host string) []*exposure {
+	return slices.Concat(d.before.rulesOf(host), d.after.rulesOf(host))
+}
+
+func (d *tableDiff) changedRulesOf(host string) []*exposure {
+	if _, isKnown := d.changed[host]; !isKnown {
+		d.changed[host] = filter(d.rulesOf(host), d.hasChanged)
 	}
-	return []request{{r.host, r.path, condition}, {r.host, strings.TrimSuffix(r.path, "/") + "/*", condition}}
+	return d.changed[host]
 }
 
-// matches reports whether the rule takes a request for its host.
-func (r requestRule) matches(req request) bool {
-	if r.condition != "" && r.condition != req.condition {
+// spend counts steps, and reports whether the limit allows them.
+func (d *tableDiff) spend(steps int) bool {
+	*d.stepsLeft -= steps
+	return *d.stepsLeft >= 0
+}
+
+// compareHost returns the effects on the requests for the host of a rule, which may be in either table.
+func (d *tableDiff) compareHost(example *exposure) (handovers []handover) {
+	name := example.sampleHost()
+	oldHosts, newHosts := d.before.coveringHosts(name), d.after.coveringHosts(name)
+	ownChanges := d.changedRulesOf(example.host)
+	if example.path == "" { // wildcards are only for URLs
+		isOther := func(host string) bool { return host != name }
+		oldHosts = slices.DeleteFunc(oldHosts, isOther)
+		newHosts = slices.DeleteFunc(newHosts, isOther)
+	}
+
+	// Two rules of wildcards are compared under their own hosts, so here only the overlap with this host's rules counts.
+	var sampled []*exposure
+	for _, host := range difference(slices.Concat(oldHosts, newHosts), nil) {
+		if len(ownChanges) > 0 {
+			sampled = append(sampled, d.rulesOf(host)...)
+		} else {
+			sampled = append(sampled, d.changedRulesOf(host)...)
+		}
+	}
+	if len(sampled) == 0 {
+		return nil
+	}
+
+	if d.spend(len(sampled)) {
+		for _, path := range listSamplePaths(append(sampled, d.rulesOf(example.host)...)) {
+			url := request{host: name, path: path}
+			u := urlDiff{d, d.before.findCandidates(oldHosts, url), d.after.findCandidates(newHosts, url)}
+			if !d.spend(len(u.old) + len(u.now)) {
+				break
+			}
+			handovers = append(handovers, u.compare(url)...)
+		}
+	}
+
+	if *d.stepsLeft < 0 {
+		what := effect{check.Doubtful, model.NoLongerChecked, "too many rules overlap to compare their protection"}
+		blamed := *example
+		blamed.cluster = d.after.cluster // the rule of a removed host is in the old one
+		handovers = append(handovers, handover{what, example, &blamed, cmp.Or(name, "*")})
+	}
+	return append(compareEdits(ownChanges, d.before.cluster), handovers...)
+}
+
+func listSamplePaths(rules []*exposure) []string {
+	paths := map[string]bool{}
+	for _, e := range rules {
+		for _, path := range e.samplePaths() {
+			paths[path] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(paths))
+}
+
+// compareEdits compares the changed rules that keep their object and their match, whether or not they win a sample.
+// Samples of regular expressions are incomplete, and a controller may order rules differently than minato expects.
+func compareEdits(changed []*exposure, oldCluster *Cluster) (handovers []handover) {
+	type identity struct {
+		object   model.ObjectRef
+		entrance entrance
+		matchKey string
+	}
+
+	old := map[identity][]*exposure{}
+	for _, e := range changed { // the old rules come first
+		switch id := (identity{e.object, e.entrance, e.matchKey}); {
+		case e.isRedirect:
+		case e.cluster == oldCluster:
+			old[id] = append(old[id], e)
+		case len(old[id]) == 1: // with several, only a request shows which one counts
+			for _, what := range listEffects(old[id][0], e) {
+				handovers = append(handovers, handover{what, old[id][0], e, e.address})
+			}
+		}
+	}
+	return handovers
+}
+
+// urlDiff compares the rules that are candidates for one URL.
+type urlDiff struct {
+	*tableDiff
+	old, now []*exposure
+}
+
+func (u urlDiff) compare(url request) (handovers []handover) {
+	all := slices.Concat(u.old, u.now)
+	changed := filter(all, u.hasChanged)
+	if len(changed) == 0 || len(u.now) == 0 {
+		return nil
+	}
+
+	others := listConditions(all)
+	for _, first := range listConditions(changed) {
+		for _, other := range others {
+			if !u.spend(1) {
+				return handovers
+			}
+
+			// With another value for the same header, the request is not one for the first rule.
+			url.conditions = combineConditions(other, first)
+			if allHold(first, url) && u.spend(len(all)) {
+				handovers = append(handovers, u.compareRequest(url)...)
+			}
+		}
+	}
+	return handovers
+}
+
+// listConditions returns the distinct conditions that rules have, alone and together with each of their exceptions.
+func listConditions(rules []*exposure) [][]condition {
+	lists := [][]condition{nil}
+	for _, e := range rules {
+		lists = append(lists, e.conditions)
+		for _, exception := range e.exceptions {
+			lists = append(lists, combineConditions(exception.conditions, e.conditions))
+		}
+	}
+
+	slices.SortFunc(lists, func(a, b []condition) int { return slices.CompareFunc(a, b, condition.compare) })
+	return slices.CompactFunc(lists, slices.Equal)
+}
+
+// compareRequest returns the effects on one request, at each entrance.
+func (u urlDiff) compareRequest(req request) (handovers []handover) {
+	oldWinners, newWinners := findWinners(u.old, req), findWinners(u.now, req)
+	isSettled := func(e *exposure) bool {
+		return slices.ContainsFunc(oldWinners, func(o *exposure) bool { return o.signature == e.signature })
+	}
+	if !u.spend(len(oldWinners) * len(newWinners)) {
+		return nil
+	}
+
+	for _, now := range newWinners {
+		if now.isRedirect {
+			continue
+		}
+
+		here := filter(oldWinners, func(o *exposure) bool { return o.entrance == now.entrance })
+		served := filter(here, func(o *exposure) bool { return !o.isRedirect })
+		if !isSettled(now) {
+			handovers = append(handovers, u.judge(req, served, now)...)
+			handovers = append(handovers, u.judge(req, u.findOrigins(oldWinners, here, now), now)...)
+		}
+
+		// Any of several equal rules may have won, so a protected one must not vanish from among them.
+		for _, old := range served {
+			isKept := func(e *exposure) bool {
+				return e.entrance == old.entrance && !e.isRedirect && !slices.ContainsFunc(listEffects(old, e), effect.isLoss)
+			}
+			if len(served) > 1 && !slices.ContainsFunc(newWinners, isKept) {
+				for _, h := range u.judge(req, []*exposure{old}, now) {
+					h.effect = h.doubted()
+					handovers = append(handovers, h)
+				}
+			}
+		}
+	}
+	return handovers
+}
+
+// findOrigins returns the old rules whose requests now takes over from another entrance, as when a URL moves from an
+// Ingress to a route. here are the old winners at the entrance of now.
+func (u urlDiff) findOrigins(oldWinners, here []*exposure, now *exposure) []*exposure {
+	wasServed := slices.ContainsFunc(here, func(o *exposure) bool { return !o.isRedirect })
+	if wasServed && u.before.hasAddress(now) {
+		return nil
+	}
+
+	wasRedirected := len(here) > 0 && !wasServed
+	origins := filter(oldWinners, func(o *exposure) bool {
+		if o.isRedirect || o.entrance == now.entrance || o.host != now.host {
+			return false
+		}
+		isCopied := !wasServed && o.address == now.address
+		return isCopied || !u.after.hasAddress(o) || (wasRedirected && o.entrance.proxy == now.entrance.proxy)
+	})
+
+	// No rule took this request, so another method or header of a protected URL must not be open.
+	if len(origins) == 0 && !wasServed {
+		u.spend(len(u.before.addresses[now.address]))
+		return u.before.addresses[now.address]
+	}
+	return origins
+}
+
+// judge returns the effects that a request has in common, whichever of the old rules served it before now.
+func (u urlDiff) judge(req request, old []*exposure, now *exposure) (handovers []handover) {
+	if len(old) == 0 {
+		return nil
+	}
+
+	// Several objects may serve one address, such as an internal and a public one.
+	old = prefer(old, func(o *exposure) bool { return o.object == now.object })
+	common := u.listRequestEffects(req, old[0], now)
+	for _, other := range old[1:] {
+		effects := u.listRequestEffects(req, other, now)
+		common = slices.DeleteFunc(common, func(what effect) bool { return !slices.Contains(effects, what) })
+	}
+
+	address := now.address
+	if old[0].address != now.address && req.path != "" {
+		address = cmp.Or(req.host, "*") + req.path
+	}
+	for _, what := range common {
+		handovers = append(handovers, handover{what, old[0], now, address})
+	}
+	return handovers
+}
+
+// listRequestEffects is like listEffects, but allows for two rules that take different requests.
+func (u urlDiff) listRequestEffects(req request, old, now *exposure) (effects []effect) {
+	// A rule for all hosts with its own backend is a fallback page, which exposes nothing of the other rule.
+	sharesBackend := slices.ContainsFunc(old.backends, func(s model.ServiceName) bool {
+		return slices.Contains(now.backends, s)
+	})
+	if !sharesBackend && old.host != now.host && (old.host == "" || now.host == "") {
+		return nil
+	}
+
+	compared := *old
+	if old.entrance == now.entrance && old.address != now.address {
+		compared.hasTLS = min(old.hasTLS, now.hasTLS) // the request arrives as before
+	}
+	if u.wasOpenToOtherClients(req, old, now) {
+		compared.Allowlist = old.allowlistOfFilters
+	}
+
+	// The backend of a removed rule is out of reach, unless the wider rule leads to it by another name.
+	isWider := len(now.path) < len(old.path) || len(now.conditions) < len(old.conditions) || now.isDefaultBackend
+	isDoubtful := !sharesBackend && old.signature != now.signature && (old.host != now.host || isWider)
+	for _, what := range listEffects(&compared, now) {
+		switch {
+		case what.isLoss() && isDoubtful:
+			effects = append(effects, what.doubted())
+		case what.isLoss() || old.address == now.address:
+			effects = append(effects, what)
+		}
+	}
+	return effects
+}
+
+// wasOpenToOtherClients reports whether old took the requests of some addresses, while now served all others. These
+// addresses then chose a rule, and were no allowlist.
+func (u urlDiff) wasOpenToOtherClients(req request, old, now *exposure) bool {
+	isClient := func(c condition) bool { return c.key == clientKey }
+	if !slices.ContainsFunc(old.conditions, isClient) {
 		return false
 	}
 
-	switch r.pathType {
-	case model.PathExact:
-		return req.path == r.path
-	case model.PathPrefix:
-		return strings.HasPrefix(req.path+"/", strings.TrimSuffix(r.path, "/")+"/")
-	case model.PathRegex:
-		matched, err := regexp.MatchString("^(?:"+r.path+")", req.path)
-		return err == nil && matched
-	}
-	return strings.HasPrefix(req.path, r.path)
-}
-
-// outranks reports whether r wins a request that both rules match.
-func (r requestRule) outranks(other requestRule) bool {
-	exactness := func(r requestRule) int {
-		if r.pathType == model.PathExact {
-			return 1
-		}
-		return 0
-	}
-	return cmp.Or(
-		cmp.Compare(r.priority, other.priority),
-		cmp.Compare(len(strings.TrimPrefix(r.host, "*")), len(strings.TrimPrefix(other.host, "*"))),
-		cmp.Compare(exactness(r), exactness(other)),
-		cmp.Compare(len(r.path), len(other.path)),
-		cmp.Compare(len(r.condition), len(other.condition)),
-	) > 0
-}
-
-// hostIndex holds the URL rules of a tree by host.
-type hostIndex map[string][]*exposure
-
-func indexHosts(all []*exposure) hostIndex {
-	index := hostIndex{}
-	for _, e := range all {
-		if e.rule.path != "" && !e.isCanary {
-			index[e.rule.host] = append(index[e.rule.host], e)
-		}
-	}
-	return index
-}
-
-// winners returns the rule that serves a request at an entrance, for each cluster that has one. It prefers the clusters
-// of the named root.
-func (index hostIndex) winners(req request, entrance, root string) (winners []*exposure) {
-	hosts := []string{req.host}
-	if _, domain, ok := strings.Cut(req.host, "."); ok {
-		hosts = append(hosts, "*."+domain, "")
-	}
-
-	hostOwners := map[*Cluster]string{}
-	for _, host := range slices.Compact(hosts) {
-		for _, e := range index[host] {
-			owner, isOwned := hostOwners[e.cluster]
-			if !slices.Contains(e.rule.entrances, entrance) || (isOwned && owner != host) {
-				continue
-			}
-			if e.rule.ownsHost {
-				hostOwners[e.cluster] = host
-			}
-			if !e.rule.matches(req) {
-				continue
-			}
-
-			i := slices.IndexFunc(winners, func(w *exposure) bool { return w.cluster == e.cluster })
-			if i < 0 {
-				winners = append(winners, e)
-			} else if e.rule.outranks(winners[i].rule) {
-				winners[i] = e
-			}
-		}
-	}
-	return prefer(winners, func(e *exposure) bool { return e.cluster.Root == root })
-}
-
-// requestComparison finds the requests that lose protection because a rule with another address now wins them.
-type requestComparison struct {
-	before, after hostIndex
-	groups        *effectGroups
-}
-
-// compare judges the sample requests of a rule that only one tree has. It reports whether one of them lost protection.
-func (c requestComparison) compare(changed *exposure, condition string) (isLoss bool) {
-	for _, entrance := range changed.rule.entrances {
-		var reported []*exposure
-		for _, req := range changed.rule.samples(condition) {
-			for _, now := range c.after.winners(req, entrance, changed.cluster.Root) {
-				losses := c.listLosses(c.before.winners(req, entrance, now.cluster.Root), now)
-				if len(losses) == 0 || slices.Contains(reported, now) {
-					continue
-				}
-				reported = append(reported, now)
-				isLoss = true
-
-				sample := *now
-				sample.address = cmp.Or(req.host, "*") + req.path
-				for _, what := range losses {
-					c.groups.add(what, &sample)
-				}
-			}
-		}
-	}
-	return isLoss
-}
-
-// listLosses returns the protection that a request loses if now serves it instead of the old rules.
-func (c requestComparison) listLosses(old []*exposure, now *exposure) (losses []effect) {
-	isIncomparable := func(o *exposure) bool { return o.isRedirect || o.address == now.address }
-	if len(old) == 0 || now.isRedirect || slices.ContainsFunc(old, isIncomparable) {
-		return nil
-	}
-
-	// A rule for all hosts with its own backend is a fallback page, which exposes nothing of the other rule.
-	sharesBackend := slices.ContainsFunc(old[0].backends, func(s model.ServiceName) bool {
-		return slices.Contains(now.backends, s)
+	req.conditions = slices.DeleteFunc(slices.Clone(req.conditions), isClient)
+	return slices.ContainsFunc(findWinners(u.old, req), func(o *exposure) bool {
+		return o.entrance == now.entrance && o.matchKey == now.matchKey && slices.Equal(o.backends, now.backends)
 	})
-	isOtherHost := old[0].rule.host != now.rule.host
-	if !sharesBackend && isOtherHost && (old[0].rule.host == "" || now.rule.host == "") {
-		return nil
-	}
-
-	// Both rules are at one entrance, so they do not differ in TLS.
-	compared := *now
-	compared.hasTLS = old[0].hasTLS
-	isDoubtful := !sharesBackend && (isOtherHost || old[0].rule.outranks(now.rule))
-	for _, what := range commonEffects(old, &compared) {
-		if what.code != model.ProtectionLost || what.severity == check.Note {
-			continue
-		}
-		if what.severity == check.Broken && isDoubtful {
-			what = effect{check.Doubtful, what.code, "may have " + what.text}
-		}
-		losses = append(losses, what)
-	}
-	return losses
 }

@@ -91,6 +91,31 @@ func TestLostProtection(t *testing.T) {
 	}
 	route := func(rules string) string { return traefik("IngressRoute", "r", "tls: {}, routes: ["+rules+"]") }
 	open := rule(host, "")
+	withPriority := func(priority, rule string) string { return "{priority: " + priority + ", " + rule[1:] }
+	guarded := rule(host, "{name: login}")
+	plain := traefik("IngressRoute", "plain", "entryPoints: [web], routes: ["+rule(host, "{name: secure}")+"]") +
+		traefik("Middleware", "secure", "redirectScheme: {scheme: https}")
+	withSpec := func(spec, ingress string) string { return strings.Replace(ingress, "spec: {", "spec: {"+spec+", ", 1) }
+	withTLS := func(ingress string) string { return withSpec("tls: [{hosts: [a.test]}]", ingress) }
+	docs := withSpec("defaultBackend: {service: {name: web, port: {number: 80}}}", ingress("docs", "a.test/docs", ""))
+	regex := func(path, annotations string) string {
+		text := ingress("regex", "a.test/PATH", annotations+nginx+"use-regex: 'true'")
+		return strings.NewReplacer("/PATH", "'"+path+"'", "Prefix", "ImplementationSpecific").Replace(text)
+	}
+	defaultOption := traefik("TLSOption", "default", "clientAuth: {clientAuthType: RequireAndVerifyClientCert}")
+	httpRoute := func(name, listener, rule string) string {
+		return fmt.Sprintf("---\n{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: %s}, spec: "+
+			"{parentRefs: [{name: edge%s}], hostnames: [a.test], rules: [{%s}]}}\n", name, listener, rule)
+	}
+	const (
+		onHTTP, onHTTPS = ", sectionName: http", ", sectionName: https"
+		toWeb           = "backendRefs: [{name: web, port: 80}]"
+		toHTTPS         = "filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]"
+		gateway         = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge}, spec: " +
+			"{gatewayClassName: other, listeners: [{name: http, port: 80, protocol: HTTP}, {name: https, port: 443, " +
+			"protocol: HTTPS, tls: {certificateRefs: [{name: a}]}}]}}\n"
+	)
+	secure := gateway + httpRoute("r", onHTTPS, toWeb)
 	common := "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}\n" +
 		traefik("Middleware", "login", "basicAuth: {secret: x}") +
 		traefik("Middleware", "lan", "ipAllowList: {sourceRange: [10.0.0.0/8]}") +
@@ -99,6 +124,7 @@ func TestLostProtection(t *testing.T) {
 
 	const lostLogin, lostList = "lost its login: a.test/", "lost its allowlist: a.test/"
 	const lostCertificates = "lost its check of client certificates: a.test/"
+	const alsoPlain = "now also served over plain HTTP: a.test/"
 	for _, c := range []struct{ name, old, new, want string }{
 		{"deleted path", root("") + admin(login), root(""), lostLogin + "admin"},
 		{"deleted path below a login", root(login) + admin(login), root(login), ""},
@@ -138,6 +164,38 @@ func TestLostProtection(t *testing.T) {
 			traefik("Middleware", "secure", "redirectScheme: {scheme: https}") +
 			traefik("IngressRoute", "plain", "entryPoints: [web], routes: ["+
 				rule(host, "{name: secure}")+"]"), ""},
+		{"deleted twin", root("") + ingress("twin", "a.test/", login), root(""), "may have " + lostLogin},
+		{"deleted open twin", root(login) + ingress("twin", "a.test/", ""), root(login), ""},
+		{"deleted method", route(open + rule(host+" && Method(`POST`)", "{name: login}")), route(open), lostLogin},
+		{"another method", route(rule(host+" && Method(`GET`)", "{name: login}")),
+			route(rule(host+" && Method(`GET`)", "{name: login}") + rule(host+" && Method(`PUT`)", "")), lostLogin},
+		{"swapped priorities", route(withPriority("2", guarded) + withPriority("1", open)),
+			route(withPriority("1", guarded) + withPriority("2", open)), lostLogin},
+		{"higher priorities", route(withPriority("2", guarded) + withPriority("1", open)),
+			route(withPriority("4", guarded) + withPriority("3", open)), ""},
+		{"priority of an Ingress", inTraefik(root("") + admin(chained)),
+			inTraefik(root("traefik.ingress.kubernetes.io/router.priority: '99'") + admin(chained)), lostLogin + "admin"},
+		{"deleted bypass", route(guarded + rule(host+" && "+client, "")), route(guarded), ""},
+		{"narrower bypass", route(guarded + rule(host+" && "+client, "")),
+			route(guarded + rule(host+" && ClientIP(`10.1.0.0/16`)", "")), ""},
+		{"negation rewritten", route(rule(host+" && !PathPrefix(`/api`)", "{name: login}") + rule(host+" && PathPrefix(`/api`)", "")),
+			route(guarded + rule(host+" && PathPrefix(`/api`)", "")), ""},
+		{"default backend", docs + admin(login), docs, lostLogin + "admin"},
+		{"deleted regex", root("") + regex("/(admin|root)/[0-9]+", login), root(""), lostLogin + "admin/0"},
+		{"added regex", root(login), root(login) + regex("/api/v[12]$", ""), lostLogin + "api/v1"},
+		{"rewritten regex", root("") + regex("/a/.*", login), root("") + regex("/a/(.*)", login), ""},
+		{"deleted PCRE", root("") + regex("/a(?!b)", login), root(""), lostLogin + "a(?!b)"},
+		{"moved without a path", root("") + admin(login), route(open), lostLogin + "admin"},
+		{"redirect off", withTLS(root("")), withTLS(root(nginx + "ssl-redirect: 'false'")), alsoPlain},
+		{"redirect on", withTLS(root(nginx + "ssl-redirect: 'false'")), withTLS(root("")), ""},
+		{"plain Traefik route", route(open) + plain, route(open) + strings.Replace(plain, "{name: secure}", "", 1), alsoPlain},
+		{"plain listener", secure + httpRoute("redirect", onHTTP, toHTTPS), gateway + httpRoute("r", "", toWeb), alsoPlain},
+		{"added redirect", secure, secure + httpRoute("redirect", onHTTP, toHTTPS), ""},
+		{"only the plain listener", gateway + httpRoute("r", "", toWeb), gateway + httpRoute("r", onHTTP, toWeb),
+			"lost TLS: a.test/"},
+		{"default TLS option moves", defaultOption + route(open), defaultOption + withTLS(inTraefik(root(""))), ""},
+		{"default TLS option deleted", defaultOption + withTLS(inTraefik(root(""))), withTLS(inTraefik(root(""))),
+			lostCertificates},
 		{"canary", root(login),
 			root(login) + ingress("canary", "a.test/", nginx+"canary: 'true',"+nginx+"canary-weight: '10'"), ""},
 	} {
@@ -157,6 +215,33 @@ func TestLostProtection(t *testing.T) {
 		}
 		if got := strings.Join(losses, "; "); got != c.want || len(report.Invalid) > 0 {
 			t.Errorf("%s: got %q and the errors %v; want %q", c.name, got, report.Invalid, c.want)
+		}
+	}
+}
+
+func TestComparingRequestsIsLinearOrWarns(t *testing.T) {
+	const n = 1500
+	routes := func(match, middlewares string) string {
+		text := "{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: r}, spec: {routes: ["
+		for i := range n {
+			text += fmt.Sprintf("{match: '"+match+"', middlewares: [%[2]s], services: [{name: web, port: 80}]},\n", i, middlewares)
+		}
+		return text + "]}}"
+	}
+
+	// The limit on steps is too low to compare the samples of each rule with every other rule.
+	for match, hitsLimit := range map[string]bool{
+		"Host(`h%[1]d.test`)":                        false,
+		"Host(`a.test`) && PathPrefix(`/%[1]d/`)":    false,
+		"Host(`a.test`) && PathRegexp(`^/%[1]d/.*`)": false,
+		"Host(`a.test`) && Header(`x%[1]d`, `1`)":    true,
+	} {
+		t.Chdir(t.TempDir())
+		writeCheckoutFile(t, "old/a.yaml", routes(match, ""))
+		writeCheckoutFile(t, "new/a.yaml", routes(match, "{name: login@file}"))
+		report, err := CompareFiles(t.Context(), manifest.Input{Paths: []string{"new"}}, "old")
+		if err != nil || strings.Contains(fmt.Sprint(report.Findings), "too many rules overlap") != hitsLimit {
+			t.Errorf("%s: %v, %v", match, err, report.Findings)
 		}
 	}
 }
