@@ -46,6 +46,7 @@ func (e *explainFlags) checkInstance(c *cobra.Command, o *Options) error {
 // printReport applies --ignore and --calls to report and prints it. It returns a non-zero exit code as an ExitError.
 func (e *explainFlags) printReport(c *cobra.Command, report check.Report) error {
 	report.Ignore(e.ignoredFindings)
+	report.Redact()
 	if !e.listCalls {
 		report.Calls = nil
 	}

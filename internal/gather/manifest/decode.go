@@ -77,6 +77,10 @@ func (s *Set) readDocument(d *document.Document) {
 		s.unparsedDocuments = append(s.unparsedDocuments, d)
 		return
 	}
+
+	if rest := d.IgnoredRest(); rest != nil {
+		s.addProblems(*rest)
+	}
 	s.readObject(&object{doc: d, json: value}, d.FoundInDirectory)
 }
 

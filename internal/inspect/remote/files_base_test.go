@@ -2,13 +2,27 @@ package remote
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"minato/internal/gather/manifest"
+	"minato/internal/inspect/explain/check"
 )
+
+func compareTexts(t *testing.T, before, after string) check.Report {
+	t.Helper()
+	dir := t.TempDir()
+	oldFile, newFile := filepath.Join(dir, "old.yaml"), filepath.Join(dir, "new.yaml")
+	writeCheckoutFile(t, oldFile, before)
+	writeCheckoutFile(t, newFile, after)
+
+	report, err := CompareFiles(t.Context(), manifest.Input{Paths: []string{newFile}}, oldFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return report
+}
 
 func TestComparingPairsDoesNotEvaluateEveryPair(t *testing.T) {
 	const (
@@ -27,6 +41,15 @@ func TestComparingPairsDoesNotEvaluateEveryPair(t *testing.T) {
 		return b.String()
 	}
 
+	// Each of these workloads has a policy of its own, so there are more pairs than the limit allows.
+	const many, limit = 520, 250_000
+	capped := compareTexts(t, repeat(app, many), repeat(app, many)+repeat(policy, many))
+	isMentioned := strings.Contains(fmt.Sprint(capped.NotChecked), "too many policies have changed")
+	if capped.Base.NumEvaluations > limit || len(capped.Base.Pairs) == 0 || !isMentioned {
+		t.Errorf("%d evaluations found %d pairs, and left %q", capped.Base.NumEvaluations, len(capped.Base.Pairs),
+			capped.NotChecked)
+	}
+
 	apps := repeat(app, n)
 	for _, c := range []struct {
 		name, old, new           string
@@ -36,19 +59,7 @@ func TestComparingPairsDoesNotEvaluateEveryPair(t *testing.T) {
 		{"one policy for all", apps, apps + denyAll, 2, n * n},
 		{"one of many policies", apps + repeat(policy, n-1), apps + repeat(policy, n), n, n - 1},
 	} {
-		dir := t.TempDir()
-		for name, text := range map[string]string{"old.yaml": c.old, "new.yaml": c.new} {
-			if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
-				t.Fatal(err)
-			}
-		}
-
-		in := manifest.Input{Paths: []string{filepath.Join(dir, "new.yaml")}}
-		report, err := CompareFiles(t.Context(), in, filepath.Join(dir, "old.yaml"))
-		if err != nil {
-			t.Fatal(err)
-		}
-
+		report := compareTexts(t, c.old, c.new)
 		numPairs := 0
 		for _, pair := range report.Base.Pairs {
 			numPairs += len(pair.From) * len(pair.To)

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"regexp"
 	"strconv"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	strictjson "sigs.k8s.io/json"
 	"sigs.k8s.io/yaml"
 
+	"minato/internal/model"
 	"minato/internal/text/redact"
 )
 
@@ -153,6 +155,8 @@ var (
 	helmSourceComment = regexp.MustCompile(`\A(?:\s*#.*\n)*?\s*# Source: *(\S+)`)
 	kindLine          = regexp.MustCompile(`(?m)^kind *:`)
 	typeFieldPattern  = regexp.MustCompile(`(?m)^(kind|apiVersion) *:|"apiVersion" *:`)
+	// earlyEndPattern matches a document whose first value may end before the text does: it is in braces, or indented.
+	earlyEndPattern = regexp.MustCompile(`\A(?:[ \t]*(?:#.*)?\n)*(?:\{| +[^\s#])`)
 	// kubectl sends 80.0 as 80, and so does the YAML parser
 	integerAsFloatPattern = regexp.MustCompile(`": *\d+\.0+\s*[,}]`)
 	yamlErrorPattern      = regexp.MustCompile(`(?s)^.*?yaml: (?:line (\d+): )?(.*)`)
@@ -218,6 +222,27 @@ func splitJSON(file string, firstLine int, text []byte) (docs []*Document) {
 		d.helmTemplate = string(m[1])
 	}
 	return append(docs, d)
+}
+
+// IgnoredRest reports text after the first value of a manifest, such as a second {...}. kubectl drops that text
+// silently.
+func (d *Document) IgnoredRest() *Diagnostic {
+	if !earlyEndPattern.Match(d.text) || !d.Mentions("apiVersion") || json.Valid(d.text) {
+		return nil
+	}
+
+	decoder := yamlnode.NewDecoder(bytes.NewReader(d.text))
+	var first yamlnode.Node
+	if decoder.Decode(&first) != nil || errors.Is(decoder.Decode(new(yamlnode.Node)), io.EOF) {
+		return nil
+	}
+	return &Diagnostic{
+		Position: d.positionAt(first.Line),
+		Reason:   `kubectl and minato ignore the text after this object; put a line "---" between objects`,
+		Warning:  true,
+		Harmless: true,
+		Code:     model.ManifestInvalid,
+	}
 }
 
 // toJSON converts the document to JSON. On failure it also returns the line of the error, relative to the document.

@@ -181,6 +181,10 @@ func (rel Release) buildResult(rendered []*document.Document) Result {
 			continue
 		}
 
+		if rest := d.IgnoredRest(); rest != nil {
+			result.Problems = append(result.Problems, rel.newWarning("in "+d.Template()+", "+rest.Reason))
+		}
+
 		template, isLocal := rel.templateFile(d)
 		doc := document.NewRendered(value, file, run, func(field string) document.Position {
 			position := locateValue(slices.Concat(rel.defaultValues, rel.Values), d, field)

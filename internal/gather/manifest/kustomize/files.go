@@ -64,6 +64,7 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 		return nil, errors.New(problem.Reason)
 	}
 	if !IsKustomizationFile(path) {
+		b.reportIgnoredText(path, text)
 		return text, nil
 	}
 
@@ -82,6 +83,18 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	return b.serveKustomization(path, doc, &k, isTarget)
+}
+
+// reportIgnoredText reports the objects of a resource that kustomize drops, because no "---" precedes them.
+func (b *build) reportIgnoredText(path string, text []byte) {
+	if b.generatorFiles[path] {
+		return
+	}
+	for _, d := range document.Split(b.DisplayName(path), text) {
+		if rest := d.IgnoredRest(); rest != nil {
+			b.Problems = append(b.Problems, *rest)
+		}
+	}
 }
 
 // listOfNonKustomizeObjects handles a file that is named like a kustomization but holds other objects. It returns the

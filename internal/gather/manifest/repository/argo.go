@@ -104,7 +104,7 @@ func applicationDeployers(value []byte, origin *deployerFile) (deployers []deplo
 		case isRemoteChart:
 			d.chart = s.newRelease(value, field, "", origin)
 			d.sourceField = field
-		case dir != "" && (!helm.IsChart(dir) || (hasKustomization(dir) && !hasHelmOptions)):
+		case dir != "" && (!helm.IsChart(dir) || (hasKustomization(origin.tree, dir) && !hasHelmOptions)):
 			// The directory has plain manifests or a kustomization. If it is also a chart, it is rendered as a kustomization
 			// unless the source has Helm options.
 			d.dir = dir

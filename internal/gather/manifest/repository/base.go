@@ -29,6 +29,12 @@ func PairWithBase(in Input, base string) (Checkouts, error) {
 	}
 
 	typed := slices.Concat(in.Paths, in.Kustomizations)
+	for _, path := range append([]string{base}, typed...) {
+		if err := checkSymlinks(path, base); err != nil {
+			return Checkouts{}, err
+		}
+	}
+
 	mapping, err := mapPaths(typed, base)
 	if err != nil {
 		return Checkouts{}, err
@@ -42,7 +48,13 @@ func PairWithBase(in Input, base string) (Checkouts, error) {
 
 	var replacements []string
 	for i, path := range typed {
-		old := cmp.Or(mapping.counterpart, mapping.toOld(realPath(path)))
+		// If the change turns the path into a symlink, its old version is still the path, and not the link's target.
+		place := unresolvedPath(path)
+		if !document.IsWithin(mapping.newTop, place) {
+			place = realPath(path)
+		}
+
+		old := cmp.Or(mapping.counterpart, mapping.toOld(place))
 		if _, err := os.Stat(old); err != nil {
 			continue // the change adds this path
 		}
@@ -62,6 +74,10 @@ func PairWithBase(in Input, base string) (Checkouts, error) {
 	}
 	c.AsInNew = strings.NewReplacer(replacements...)
 
+	if err := errors.Join(checkKustomizations(c.New), checkKustomizations(c.Old)); err != nil {
+		return Checkouts{}, err
+	}
+
 	c.Old.Exclude = slices.Clone(in.Exclude)
 	for _, pattern := range in.Exclude {
 		if absolute := absolutePattern(pattern); document.IsWithin(mapping.newTop, absolute) {
@@ -75,6 +91,56 @@ func PairWithBase(in Input, base string) (Checkouts, error) {
 		return newExcludeFilter([]string{pattern})(mapping.oldTop, mapping.oldTop)
 	})
 	return c, nil
+}
+
+// checkSymlinks rejects a named path that passes through a symlink out of its checkout, or into base. A pull request
+// can replace any directory with such a link. Links that lie in no known checkout are the user's own.
+func checkSymlinks(typed, base string) error {
+	cwd, realBase := realPath("."), realPath(base)
+	for link := unresolvedPath(typed); link != filepath.Dir(link); link = filepath.Dir(link) {
+		if stat, err := os.Lstat(link); err != nil || stat.Mode()&os.ModeSymlink == 0 {
+			continue
+		}
+
+		// Without .git, the working directory is the top if base has the same layout.
+		dir := realPath(filepath.Dir(link))
+		top := document.GitRoot(dir)
+		if top == "" && document.IsWithin(cwd, link) {
+			if _, err := os.Lstat(pathMapping{oldTop: realBase, newTop: cwd}.toOld(link)); err == nil {
+				top = cwd
+			}
+		}
+		if top == "" {
+			continue
+		}
+
+		tree := document.Tree{Top: top}
+		if typed != base {
+			tree = newTree(top, realBase, "")
+		}
+		if !tree.Contains(link) {
+			return fmt.Errorf("%s leads out of its checkout through a symlink; if that is intended, name its target", typed)
+		}
+	}
+	return nil
+}
+
+// checkKustomizations rejects a directory of -k whose kustomization file leads out of the checkout.
+func checkKustomizations(in Input) error {
+	for _, dir := range in.Kustomizations {
+		if file := kustomize.FindFile(dir); file != "" && !in.Tree.Contains(realPath(file)) {
+			return fmt.Errorf("%s leads out of its checkout through a symlink", file)
+		}
+	}
+	return nil
+}
+
+// unresolvedPath returns the absolute form of a path, and keeps the symlinks that it names.
+func unresolvedPath(typed string) string {
+	if filepath.IsAbs(typed) {
+		return filepath.Clean(typed)
+	}
+	return filepath.Join(realPath("."), typed)
 }
 
 func newTree(top, other, clone string) document.Tree {

@@ -303,7 +303,7 @@ func (d *deployment) renderDir(dep deployer) (docs []*document.Document) {
 	}
 
 	// Without a kustomization, Flux generates one from the manifests, and Argo CD applies them directly.
-	if !hasKustomization(dep.dir) {
+	if !hasKustomization(d.tree, dep.dir) {
 		target.Resources = d.listManifests(dep)
 		if dep.isArgoCD() {
 			return d.readArgoManifests(root, target.Resources, dep)
@@ -367,9 +367,9 @@ func hasJsonnet(dir string) bool {
 	return len(scripts) > 0
 }
 
-func hasKustomization(dir string) bool {
+func hasKustomization(tree document.Tree, dir string) bool {
 	file := kustomize.FindFile(dir)
-	return file != "" && !kustomize.ReadOutline(document.Tree{}, file).IsOtherKind
+	return file != "" && !kustomize.ReadOutline(tree, file).IsOtherKind
 }
 
 func (d *deployment) markDeployed(file string, dep deployer) {
@@ -408,7 +408,7 @@ func (d *deployment) listManifests(dep deployer) []string {
 		if entry.IsDir() && (dep.skipsDir(file, relPath) || file == d.tree.Hidden) {
 			return fs.SkipDir
 		}
-		if entry.IsDir() && !dep.isArgoCD() && hasKustomization(file) {
+		if entry.IsDir() && !dep.isArgoCD() && hasKustomization(d.tree, file) {
 			if !kustomize.ReadOutline(d.tree, kustomize.FindFile(file)).IsComponent {
 				manifests = append(manifests, file)
 			}
@@ -416,7 +416,8 @@ func (d *deployment) listManifests(dep deployer) []string {
 		}
 
 		// Leave out files without objects, because .sourceignore usually excludes them.
-		if dep.selectsFile(file, relPath) && slices.ContainsFunc(d.loadDocuments(file), (*document.Document).IsObject) {
+		isSelected := dep.selectsFile(d.tree, file, relPath)
+		if isSelected && slices.ContainsFunc(d.loadDocuments(file), (*document.Document).IsObject) {
 			manifests = append(manifests, file)
 		}
 		return nil
@@ -429,11 +430,11 @@ func (d deployer) skipsDir(dir, relPath string) bool {
 	return isHidden || helm.IsChart(dir) || (d.isArgoCD() && !d.fileFilter(relPath, true))
 }
 
-func (d deployer) selectsFile(file, relPath string) bool {
+func (d deployer) selectsFile(tree document.Tree, file, relPath string) bool {
 	if !HasManifestName(file) || !document.IsFile(file) {
 		return false
 	}
-	if kustomize.IsKustomizationFile(file) && hasKustomization(filepath.Dir(file)) {
+	if kustomize.IsKustomizationFile(file) && hasKustomization(tree, filepath.Dir(file)) {
 		return false
 	}
 	if d.isArgoCD() {
