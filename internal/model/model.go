@@ -12,6 +12,7 @@ package model
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -287,6 +288,18 @@ type Service struct {
 	// ShadowingFrontends lists other frontends that use a node's address with one of this Service's NodePort numbers, and
 	// get that traffic instead. It is usually nil.
 	ShadowingFrontends []Frontend
+}
+
+// SelectorLabels yields the key and the value of each label in the selector, in the order of the keys.
+func (s *Service) SelectorLabels() iter.Seq2[string, string] {
+	return func(yield func(key, value string) bool) {
+		for label := range strings.SplitSeq(s.Selector, ",") {
+			key, value, ok := strings.Cut(label, "=")
+			if ok && !yield(key, value) {
+				return
+			}
+		}
+	}
 }
 
 // IsNodePortShadowed reports whether another frontend takes precedence over the Service's NodePort at addr.

@@ -31,6 +31,25 @@ func TestBaseReportsReferencesThatStopWorking(t *testing.T) {
 ---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: ports}, data: {"22": "default/web:80"}}
 `
+		scraped = shopManifests + `---
+{apiVersion: v1, kind: Service, metadata: {name: stats, labels: {scrape: shop}}, spec: {selector: {app: web},
+  ports: [{name: stats, port: 80, targetPort: 8080}]}}
+---
+{apiVersion: monitoring.coreos.com/v1, kind: ServiceMonitor, metadata: {name: m}, spec: {
+  selector: {matchLabels: {"scrape": shop}}, endpoints: [{port: stats}]}}
+`
+		docs = `
+{apiVersion: v1, kind: Service, metadata: {name: docs}, spec: {type: ExternalName, externalName: docs.example.org,
+  ports: [{port: 8000}]}}
+---`
+		mesh = docs + `
+{apiVersion: networking.istio.io/v1, kind: VirtualService, metadata: {name: mesh}, spec: {hosts: [a.test],
+  http: [{route: [{destination: {host: docs.default.svc.cluster.local, port: {number: 8000}}}]}]}}
+`
+		contour = docs + `
+{apiVersion: projectcontour.io/v1, kind: HTTPProxy, metadata: {name: edge}, spec: {routes: [{services: [
+  {name: docs, "port": 8000}, {name: elsewhere, port: 81}]}]}}
+`
 		quiet = "new: 0 broken, 0 warnings"
 	)
 
@@ -52,6 +71,18 @@ func TestBaseReportsReferencesThatStopWorking(t *testing.T) {
 		{"an unknown resource", monitored, "prometheus: main", "prometheus: other", 6, "named Prometheus default/main"},
 		{"another resource", monitored, "prometheus: main", "prometheus: spare", 0, quiet},
 		{"another label", monitored, "prometheus: main", "instance: main", 0, quiet},
+		{"a monitor's selector", scraped, `"scrape": shop`, "team: billing", 6, "it had targets before"},
+		{"a monitor's target", scraped, "{scrape: shop}", "{team: billing}", 6, "it had targets before"},
+		{"a monitor and its target", scraped, ": shop}", ": store}", 0, quiet},
+		{"a renamed backend", mesh, "name: docs}", "name: manual}", 6,
+			"a.yaml:6: VirtualService default/mesh: the files have no Service default/docs"},
+		{"a backend's port", contour, "[{port: 8000}]", "[{port: 8001}]", 6, "Service default/docs has no port 8000"},
+		{"a reference's port", mesh, "number: 8000", "number: 8001", 6, "Service default/docs has no port 8001"},
+		{"a backend and its reference", mesh, "8000", "8001", 0, quiet},
+		{"a backend that was unknown", contour, "elsewhere", "other", 0, quiet},
+		{"an external backend", mesh, "docs.default.svc.cluster.local", "docs.example.org", 0, quiet},
+		{"an accepted reference", strings.Replace(mesh, "mesh}", "mesh, annotations: {minato.io/ignore: BackendMissing}}", 1),
+			"name: docs}", "name: manual}", 0, "1 ignored"},
 		{"a stream without a port", streams, "web:80", "web", 6, "ingress-nginx skips key 22"},
 		{"another stream", streams, `"22"`, `"23"`, 0, quiet},
 	} {

@@ -39,11 +39,11 @@ func (m *manifestFlags) addFlags(c *cobra.Command) {
 	c.Flags().Lookup("helm-download").NoOptDefVal = helm.AnyHost
 	c.Flags().StringVar(&m.kubeVersion, "kube-version", kubeversion.Version,
 		"with --helm, the Kubernetes `version` that charts see")
-	c.PreRunE = func(c *cobra.Command, _ []string) error { return m.setUpHelm(c) }
+	c.PreRunE = func(c *cobra.Command, _ []string) error { return m.prepare(c) }
 }
 
-// setUpHelm validates the flags, and creates the chart renderer if they ask for one.
-func (m *manifestFlags) setUpHelm(c *cobra.Command) (err error) {
+// prepare validates the flags, and creates the chart renderer if they ask for one.
+func (m *manifestFlags) prepare(c *cobra.Command) (err error) {
 	useHelm := m.helm || c.Flags().Changed("helm-download")
 	// EKS and GKE report versions with a trailing "+".
 	version, versionErr := semver.NewVersion(strings.TrimSuffix(m.kubeVersion, "+"))

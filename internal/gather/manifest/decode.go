@@ -41,6 +41,10 @@ type builtInKind struct {
 
 func (b builtInKind) kind() string { return reflect.TypeOf(b.prototype).Elem().Name() }
 
+func (b builtInKind) isWorkload() bool {
+	return b.apiVersion == "apps/v1" || b.apiVersion == "batch/v1"
+}
+
 var builtInKinds = []builtInKind{
 	{"v1", &corev1.Service{}, ""},
 	{"v1", &corev1.Endpoints{}, ""}, //lint:ignore SA1019 manifests still have Endpoints
@@ -189,6 +193,7 @@ func (s *Set) readByKind(o *object) {
 	case strings.Contains(o.apiVersion+o.kind, "{{"):
 		s.rejectObject(o, "kind", document.ReasonUnrendered)
 	case isHelmTest(o), strings.HasPrefix(o.kind, "ENC["): // skip Helm tests, and objects whose kind SOPS has encrypted
+	case o.meta.Annotations[localConfigAnnotation] == "true":
 	case intendedKind != "":
 		if o.name == "" { // a nameless object, such as a misspelled List, has no namespace either
 			o.namespace = ""
@@ -259,6 +264,9 @@ func (o *object) apiGroup() string {
 	return group
 }
 
+// localConfigAnnotation marks an object that configures kustomize or kpt, and is never applied.
+const localConfigAnnotation = "config.kubernetes.io/local-config"
+
 // isHelmTest reports whether an object is created only by `helm test`. The output of `helm template` includes such
 // objects.
 func isHelmTest(o *object) bool {
@@ -292,14 +300,19 @@ func (s *Set) addObject(o *object) {
 
 // decodeBuiltIn reads an object of a built-in kind, fills in its defaults and validates it.
 func (s *Set) decodeBuiltIn(o *object, b builtInKind) {
+	isRemovedBeta := b.betaRemovedIn != "" && strings.Contains(o.apiVersion, "beta")
 	switch kind := b.kind(); {
 	case o.kind != kind:
 		s.rejectKind(o, kind)
 		return
-	case o.apiVersion != b.apiVersion && b.betaRemovedIn != "" && strings.Contains(o.apiVersion, "beta"):
-		s.rejectObject(o, "apiVersion", fmt.Sprintf("Kubernetes %s and later do not serve %s; use %s", b.betaRemovedIn,
-			o.apiVersion, b.apiVersion))
-		return
+	case isRemovedBeta:
+		reason := fmt.Sprintf("Kubernetes %s and later do not serve %s; use %s", b.betaRemovedIn, o.apiVersion, b.apiVersion)
+		if !b.isWorkload() {
+			s.rejectObject(o, "apiVersion", reason)
+			return
+		}
+		// Pod templates have not changed, so the error need not hide the pods from all other checks.
+		s.reportProblem(o, "apiVersion", reason, false)
 	case o.apiVersion != b.apiVersion:
 		s.rejectObject(o, "apiVersion", fmt.Sprintf("the API has no %s in %s; use %s", kind, o.apiVersion, b.apiVersion))
 		return
@@ -328,6 +341,9 @@ func (s *Set) decodeBuiltIn(o *object, b builtInKind) {
 	if o.looksLikePatch() {
 		s.reportWarning(o, "", "it looks like a patch, because it has neither a selector nor labels for its pods")
 		return
+	}
+	if isRemovedBeta && o.workload.selector == nil && o.kind != "CronJob" { // the default of the beta versions
+		o.workload.selector = &metav1.LabelSelector{MatchLabels: o.workload.template.Labels}
 	}
 
 	for _, fieldErr := range validateObject(o) {

@@ -8,6 +8,7 @@
 package manifest
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -62,6 +63,7 @@ type Set struct {
 	unparsedDocuments    []*document.Document
 	declaredSecrets      []*object
 	unsupportedResources []*object // all custom resources that minato does not read
+	unsupportedByKey     map[objectKey]*object
 }
 
 // Position is a place in a file.
@@ -105,11 +107,14 @@ func (s *Set) FormatPosition(kind, namespace, name, field string) string {
 
 // Locate is like FormatPosition, but returns the position as a struct.
 func (s *Set) Locate(kind, namespace, name, field string) Position {
-	if o := s.byKey[objectKey{kind, namespace, name}]; o != nil {
+	if o := s.findAnyKind(objectKey{kind, namespace, name}); o != nil {
 		return o.locateField(field)
 	}
 	return Position{}
 }
+
+// findAnyKind looks up an object, even if it is a custom resource that minato does not read.
+func (s *Set) findAnyKind(k objectKey) *object { return cmp.Or(s.byKey[k], s.unsupportedByKey[k]) }
 
 // Has reports whether an object is in the files.
 func (s *Set) Has(kind, namespace, name string) bool {
@@ -152,7 +157,7 @@ func (s *Set) IsChartDefault(name model.ServiceName, field string) bool {
 
 // Annotations returns the annotations of an object in the files, even if the API server would reject the object.
 func (s *Set) Annotations(ref model.ObjectRef) map[string]string {
-	if o := s.byKey[objectKey{ref.Kind, ref.Namespace, ref.Name}]; o != nil {
+	if o := s.findAnyKind(objectKey{ref.Kind, ref.Namespace, ref.Name}); o != nil {
 		return o.meta.Annotations
 	}
 	return nil

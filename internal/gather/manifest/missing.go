@@ -56,6 +56,7 @@ func (s *Set) readCustomResource(o *object) {
 	}
 
 	s.unsupportedResources = append(s.unsupportedResources, o)
+	s.unsupportedByKey[o.objectKey] = o
 	s.reportAttachedPolicy(o)
 	s.UnknownKinds = append(s.UnknownKinds, o.kind+"."+o.apiGroup())
 
@@ -399,20 +400,26 @@ func (s *Set) PodTemplatePositions(namespace, name string) (positions []string) 
 	return positions
 }
 
-// runtimeLabelPattern matches "key=value" for labels that applications typically set on their own pods, such as
-// role=primary, active=true, or any key with a domain prefix.
-var runtimeLabelPattern = regexp.MustCompile(
-	`(?i)role|lead|master|primary|replica|active|standby|ready|state|=(true|false)$|/`)
+var (
+	// roleLabelPattern matches "key=value" for labels that tell a replica's current role, such as role=primary.
+	roleLabelPattern = regexp.MustCompile(`(?i)role|lead|master|primary|replica|active|standby|ready|state|=(true|false)$`)
+	// relabelPattern matches a script that changes labels.
+	relabelPattern = regexp.MustCompile(`/metadata/labels/|kubectl\b.* label `)
+)
 
-// podMayLabelItself reports whether a pod may add the missing labels to itself at run time, as a database leader does.
+// podMayLabelItself reports whether a pod may give itself the missing labels at run time, as a database leader does. It
+// may change the value of a role, or add any label with a domain prefix.
 func (e *UnrenderedSources) podMayLabelItself(p *pod, missing []label) bool {
 	for _, l := range missing {
 		_, hasKey := p.Labels[l.key]
-		if hasKey || !runtimeLabelPattern.MatchString(l.key+"="+l.value) || strings.HasPrefix(l.key, "app.kubernetes.io/") {
+		mayBeSet := roleLabelPattern.MatchString(l.key+"="+l.value) || (!hasKey && strings.Contains(l.key, "/"))
+		if !mayBeSet || strings.HasPrefix(l.key, "app.kubernetes.io/") {
 			return false
 		}
 	}
-	return e.set.rbac.allowsAny(p, []string{"patch", "update"}, "pods")
+
+	mayPatchPods := e.set.rbac.allowsAny(p, []string{"patch", "update"}, "pods")
+	return mayPatchPods || slices.ContainsFunc(e.set.podSettings(p), relabelPattern.MatchString)
 }
 
 func (p *pod) missingLabels(selector map[string]string) (missing []label) {

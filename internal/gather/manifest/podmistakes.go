@@ -26,14 +26,14 @@ const (
 	Certain
 )
 
-// PodMistake is a setting of a workload that keeps connections from working.
-type PodMistake struct {
+// Mistake is a setting of an object that keeps connections from working.
+type Mistake struct {
 	model.Finding
 	Evidence Evidence
-	Workload model.ObjectRef
+	Object   model.ObjectRef
 	Field    string
 	Position Position
-	Services []model.ObjectName // the Services that select the workload's pods
+	Services []model.ObjectName // for a workload, the Services that select its pods
 }
 
 // podCheck looks for mistakes in one workload.
@@ -43,11 +43,11 @@ type podCheck struct {
 	services       []*corev1.Service // the Services that select the pod
 	servicesByPort map[int32][]*corev1.Service
 	settings       []podconfig.Value
-	mistakes       []PodMistake
+	mistakes       []Mistake
 }
 
 // PodMistakes checks the readiness probes, the loopback addresses and the serviceName of each workload in the files.
-func (s *Set) PodMistakes() (mistakes []PodMistake) {
+func (s *Set) PodMistakes() (mistakes []Mistake) {
 	servicesByPod := map[*pod][]*corev1.Service{}
 	servicesByPort := map[string]map[int32][]*corev1.Service{} // by namespace
 	for _, o := range s.objects {
@@ -87,11 +87,11 @@ func (s *Set) PodMistakes() (mistakes []PodMistake) {
 }
 
 // report records a mistake in a field of the workload.
-func (c *podCheck) report(evidence Evidence, field string, finding model.Finding) *PodMistake {
-	mistake := PodMistake{
+func (c *podCheck) report(evidence Evidence, field string, finding model.Finding) *Mistake {
+	mistake := Mistake{
 		Finding:  finding,
 		Evidence: evidence,
-		Workload: c.owner.ref(),
+		Object:   c.owner.ref(),
 		Field:    field,
 		Position: c.owner.locateField(field),
 	}

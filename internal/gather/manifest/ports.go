@@ -39,6 +39,8 @@ func (s *Set) UnknownPortReason(namespace, name string, index int) (reason strin
 			reason = fmt.Sprintf("%s declares port %d without a protocol", p.owner.objectKey, port)
 		case len(ports) == 0:
 			reason = fmt.Sprintf("%s declares no ports", p.owner.objectKey)
+		case p.hasPortsOnlyInSidecars():
+			reason = fmt.Sprintf("%s declares only the ports of a sidecar", p.owner.objectKey)
 		case mentionsListenPort(s.podSettings(p), port):
 			reason = fmt.Sprintf("%s does not declare port %d, but its settings name it", p.owner.objectKey, port)
 		case svc.Spec.Ports[index].Protocol == corev1.ProtocolTCP && p.hasExecProbeOnPort(port):
@@ -51,6 +53,24 @@ func (s *Set) UnknownPortReason(namespace, name string, index int) (reason strin
 		}
 	}
 	return reason
+}
+
+// sidecarNamePattern matches the names of containers that usually serve beside the application.
+var sidecarNamePattern = regexp.MustCompile(`rbac-proxy|sidecar|exporter|reloader`)
+
+// hasPortsOnlyInSidecars reports whether p has a container for the application, which declares no ports.
+func (p *pod) hasPortsOnlyInSidecars() bool {
+	hasApplication := false
+	for _, c := range p.Spec.Containers {
+		if sidecarNamePattern.MatchString(c.Name) {
+			continue
+		}
+		if len(c.Ports) > 0 {
+			return false
+		}
+		hasApplication = true
+	}
+	return hasApplication
 }
 
 // tcpNamePattern matches the name of a port whose protocol runs only over TCP. HTTP/3 uses UDP.

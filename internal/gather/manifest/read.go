@@ -108,6 +108,7 @@ func newSet(namespace string) *Set {
 	s := &Set{
 		defaultNamespace:     namespace,
 		byKey:                map[objectKey]*object{},
+		unsupportedByKey:     map[objectKey]*object{},
 		operatorResources:    map[string][]*object{},
 		podsByNamespace:      map[string][]*pod{},
 		podsByLabel:          map[label][]*pod{},

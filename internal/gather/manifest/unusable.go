@@ -12,9 +12,8 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// UnusableSettings returns the values that the API or a controller cannot use, in objects that have no other check. The
-// Workload of each mistake is the object with the value.
-func (s *Set) UnusableSettings() (mistakes []PodMistake) {
+// UnusableSettings returns the values that the API or a controller cannot use, in objects that have no other check.
+func (s *Set) UnusableSettings() (mistakes []Mistake) {
 	for _, o := range slices.Concat(s.objects, s.unsupportedResources) {
 		if o.doc == nil || o.rejected {
 			continue
@@ -29,8 +28,8 @@ func (s *Set) UnusableSettings() (mistakes []PodMistake) {
 	return mistakes
 }
 
-func (o *object) likelyMistake(field string, finding model.Finding) PodMistake {
-	return PodMistake{Finding: finding, Evidence: Likely, Workload: o.ref(), Field: field, Position: o.locateField(field)}
+func (o *object) likelyMistake(field string, finding model.Finding) Mistake {
+	return Mistake{Finding: finding, Evidence: Likely, Object: o.ref(), Field: field, Position: o.locateField(field)}
 }
 
 // streamFlagPattern matches the flags of ingress-nginx that name a ConfigMap with TCP or UDP ports.

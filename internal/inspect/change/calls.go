@@ -2,6 +2,7 @@ package change
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"minato/internal/inspect/explain"
@@ -113,11 +114,7 @@ func (c *comparison) compareCalls(cluster *Cluster, entries []check.Entry) {
 func (c *comparison) compareBackends() {
 	reported := map[model.ObjectRef]bool{}
 	for _, cluster := range c.after.Roots {
-		for _, entry := range slices.Concat(cluster.Report.Findings, cluster.Report.Ignored) {
-			if entry.Code == model.NoEndpoints {
-				reported[entry.Object()] = true
-			}
-		}
+		maps.Copy(reported, cluster.objectsWithCode(model.NoEndpoints))
 	}
 
 	lacksBackends := func(s *model.Service) bool { return !s.HasReadyBackend() }

@@ -39,6 +39,17 @@ type Cluster struct {
 
 func (c *Cluster) has(o model.ObjectRef) bool { return c.Set.Has(o.Kind, o.Namespace, o.Name) }
 
+// objectsWithCode returns the objects that the cluster's report has an entry with this code for.
+func (c *Cluster) objectsWithCode(code model.Code) map[model.ObjectRef]bool {
+	objects := map[model.ObjectRef]bool{}
+	for _, entry := range slices.Concat(c.Report.Findings, c.Report.Notes, c.Report.Ignored) {
+		if entry.Code == code {
+			objects[entry.Object()] = true
+		}
+	}
+	return objects
+}
+
 // comparison holds the state of one Compare.
 type comparison struct {
 	before, after Tree
@@ -75,6 +86,8 @@ func Compare(before, after Tree) check.Report {
 	c.compareBackends()
 	c.compareOperatorSelectors()
 	c.compareServiceNames()
+	c.compareMonitors()
+	c.compareServiceReferences()
 	c.compareExposures()
 	c.comparePairs()
 	return c.result
@@ -110,7 +123,7 @@ func newEntry(severity check.Severity, code model.Code, o model.ObjectRef, reaso
 }
 
 type variantValue interface {
-	*check.Call | *model.Service | *exposure | string
+	*check.Call | *model.Service | *exposure | string | bool
 }
 
 // variants holds the values that a key has in the clusters of a tree.

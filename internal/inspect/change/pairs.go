@@ -59,9 +59,10 @@ func (c *comparison) comparePairs() {
 
 func describePair(pair check.Pair) string {
 	verb := map[check.PairChange]string{
-		check.PairLost:      "can no longer reach",
-		check.PairMayBeLost: "may no longer reach",
-		check.PairGained:    "can now reach",
+		check.PairLost:        "can no longer reach",
+		check.PairMayBeLost:   "may no longer reach",
+		check.PairGained:      "can now reach",
+		check.PairMayBeGained: "may now reach",
 	}[pair.Change]
 	return fmt.Sprintf("%s %s %s", plural.List(pair.From, 8), verb, plural.List(pair.To, 8))
 }
@@ -177,6 +178,8 @@ func classify(before, after netpol.Tristate) check.PairChange {
 		return check.PairMayBeLost
 	case before == netpol.No && after == netpol.Yes:
 		return check.PairGained
+	case before < after:
+		return check.PairMayBeGained
 	}
 	return ""
 }

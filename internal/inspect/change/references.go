@@ -2,8 +2,8 @@ package change
 
 import (
 	"fmt"
+	"maps"
 	"slices"
-	"strings"
 
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/check"
@@ -76,12 +76,7 @@ func (c *comparison) oldServiceName(statefulSet model.ObjectRef, root string) st
 // compareServiceNames warns about the StatefulSets that lose their serviceName, unless a finding already says so.
 func (c *comparison) compareServiceNames() {
 	for _, cluster := range c.after.Roots {
-		reported := map[model.ObjectRef]bool{}
-		for _, entry := range slices.Concat(cluster.Report.Findings, cluster.Report.Notes, cluster.Report.Ignored) {
-			if entry.Code == model.ServiceNameMissing {
-				reported[entry.Object()] = true
-			}
-		}
+		reported := cluster.objectsWithCode(model.ServiceNameMissing)
 
 		var added []check.Entry
 		for statefulSet, name := range cluster.Set.ServiceNames() {
@@ -94,6 +89,35 @@ func (c *comparison) compareServiceNames() {
 				fmt.Sprintf("it no longer has serviceName %s, so its pods get no names of their own in DNS", old))
 			entry.Field = "spec.serviceName"
 			entry.Advice = []string{"restore serviceName; the API rejects a change to it in an existing StatefulSet"}
+			added = append(added, entry)
+		}
+		c.add(cluster, added)
+	}
+}
+
+// compareMonitors warns about the monitors that no longer select anything, unless a finding already says so.
+func (c *comparison) compareMonitors() {
+	hadTargets := variants[model.ObjectRef, bool]{}
+	for _, cluster := range c.before.Roots {
+		for monitor, hasTargets := range cluster.Report.MonitorHasTargets {
+			hadTargets.add(monitor, cluster.Root, hasTargets)
+		}
+	}
+
+	for _, cluster := range c.after.Roots {
+		reported := cluster.objectsWithCode(model.MonitorSelectsNothing)
+
+		var added []check.Entry
+		for _, monitor := range cluster.World.ThirdParty.Monitors {
+			old := hadTargets.counterparts(monitor.Ref, cluster.Root)
+			hasTargets, isChecked := cluster.Report.MonitorHasTargets[monitor.Ref]
+			if !isChecked || hasTargets || reported[monitor.Ref] || len(old) == 0 || slices.Contains(old, false) {
+				continue
+			}
+
+			entry := newEntry(check.Doubtful, model.MonitorSelectsNothing, monitor.Ref,
+				fmt.Sprintf("it had targets before, and now its selector %s matches none in the files", monitor.Selector))
+			entry.Field = "spec.selector"
 			added = append(added, entry)
 		}
 		c.add(cluster, added)
@@ -125,18 +149,12 @@ func (c *comparison) compareOperatorSelectors() {
 // describeLostOwner says which label of a selector named a custom resource, and now names none. It returns "" if there
 // is no such label.
 func describeLostOwner(cluster *Cluster, before, after *model.Service) string {
-	oldValues := map[string]string{}
-	for label := range strings.SplitSeq(before.Selector, ",") {
-		key, value, _ := strings.Cut(label, "=")
-		oldValues[key] = value
-	}
-
-	for label := range strings.SplitSeq(after.Selector, ",") {
-		key, value, _ := strings.Cut(label, "=")
+	oldValues := maps.Collect(before.SelectorLabels())
+	for key, value := range after.SelectorLabels() {
 		owner := cluster.Set.ResourceNamedByLabel(after.Name.Namespace, key, oldValues[key])
 		if owner.Name != "" && cluster.Set.ResourceNamedByLabel(after.Name.Namespace, key, value).Name == "" {
-			return fmt.Sprintf("its selector named %s before, and now has %s, but the files have no such %s",
-				owner, label, owner.Kind)
+			return fmt.Sprintf("its selector named %s before, and now has %s=%s, but the files have no such %s",
+				owner, key, value, owner.Kind)
 		}
 	}
 	return ""

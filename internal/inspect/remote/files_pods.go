@@ -26,9 +26,9 @@ func (m *manifestCluster) addPodMistakes(r *check.Report) {
 		entry := check.Entry{
 			Severity:   check.Doubtful,
 			Code:       mistake.Code,
-			Kind:       mistake.Workload.Kind,
-			Namespace:  mistake.Workload.Namespace,
-			Name:       mistake.Workload.Name,
+			Kind:       mistake.Object.Kind,
+			Namespace:  mistake.Object.Namespace,
+			Name:       mistake.Object.Name,
 			Field:      mistake.Field,
 			Reason:     mistake.Text,
 			Advice:     []string{mistake.Fix},
@@ -41,7 +41,7 @@ func (m *manifestCluster) addPodMistakes(r *check.Report) {
 			entry.Severity = check.Note
 			r.Notes = append(r.Notes, entry)
 			continue
-		case mistake.Evidence == manifest.Certain && m.set.MissingValuesNote(mistake.Workload) == "":
+		case mistake.Evidence == manifest.Certain && m.set.MissingValuesNote(mistake.Object) == "":
 			entry.Severity = check.Broken
 		}
 		r.Findings = append(r.Findings, entry)

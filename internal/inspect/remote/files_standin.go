@@ -1,8 +1,6 @@
 package remote
 
 import (
-	"strings"
-
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
 )
@@ -18,8 +16,8 @@ func (m *manifestCluster) unreadPodLabels(s *model.Service) map[string]string {
 	}
 
 	labels := map[string]string{}
-	for label := range strings.SplitSeq(s.Selector, ",") {
-		if key, value, ok := strings.Cut(label, "="); ok && m.set.Placeholders.Restore(label) == label {
+	for key, value := range s.SelectorLabels() {
+		if label := key + "=" + value; m.set.Placeholders.Restore(label) == label {
 			labels[key] = value
 		}
 	}

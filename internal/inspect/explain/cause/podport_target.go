@@ -9,18 +9,34 @@ import (
 )
 
 // likelyTargets returns the declared ports of the first suspect pod that the Service may have meant instead of the
-// undeclared one. A port for metrics cannot serve the application's clients, and a port that the Service already
-// targets has its own purpose.
+// undeclared one. A port that the Service already targets has its own purpose.
 func (pc *PortCheck) likelyTargets() (targets []model.Port) {
-	isForMonitoring := model.IsMonitoringName(pc.Service.Name.Name) || pc.hasFailingPortName(model.IsMonitoringName)
 	for _, declared := range pc.SuspectPods[0].Ports {
 		isCandidate := slices.Contains(pc.FirstSuspect.alternativePorts, declared.Port)
-		hasOtherRole := model.IsMonitoringName(declared.Name) && !isForMonitoring
-		if declared.Port == pc.Port || (isCandidate && !hasOtherRole && !pc.isTargeted(declared)) {
+		if declared.Port == pc.Port || (isCandidate && !pc.hasOtherRole(declared) && !pc.isTargeted(declared)) {
 			targets = append(targets, declared)
 		}
 	}
 	return targets
+}
+
+// hasOtherRole reports whether only one of the failing Service port and a declared port is for metrics. The other one
+// serves the application's clients.
+func (pc *PortCheck) hasOtherRole(declared model.Port) bool {
+	wantsMetrics := model.IsMonitoringName(pc.Service.Name.Name) || pc.hasFailingPortName(model.IsMonitoringName)
+	if !wantsMetrics {
+		return model.IsMonitoringName(declared.Name)
+	}
+
+	mayServeMetrics := model.IsMonitoringName(declared.Name) || model.IsMonitoringName(pc.SuspectPods[0].Owner) ||
+		pc.isSimilar(declared)
+	return !mayServeMetrics && model.IsCommonWebPort(declared.Port)
+}
+
+// isSimilar reports whether a declared port has the name of the failing Service port, or nearly its number.
+func (pc *PortCheck) isSimilar(declared model.Port) bool {
+	hasSameName := declared.Name != "" && pc.hasFailingPortName(func(name string) bool { return name == declared.Name })
+	return hasSameName || typo.IsOneEditApart(strconv.Itoa(int(declared.Port)), strconv.Itoa(int(pc.Port)))
 }
 
 func (pc *PortCheck) likelyTargetNumbers() (numbers []uint16) {
@@ -69,8 +85,5 @@ func (pc *PortCheck) MayOnlyLackDeclaration() bool {
 
 	// Other ports of the Service are declared, so the list may only be incomplete. A mistake would leave a declared port
 	// without a purpose: the only one, or one with the same name or a similar number.
-	return len(targets) > 1 && !slices.ContainsFunc(targets, func(p model.Port) bool {
-		hasSameName := p.Name != "" && pc.hasFailingPortName(func(name string) bool { return name == p.Name })
-		return hasSameName || typo.IsOneEditApart(strconv.Itoa(int(p.Port)), strconv.Itoa(int(pc.Port)))
-	})
+	return len(targets) > 1 && !slices.ContainsFunc(targets, pc.isSimilar)
 }

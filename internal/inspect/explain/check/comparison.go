@@ -27,7 +27,8 @@ type PairChange string
 
 // The values of PairChange.
 const (
-	PairLost      PairChange = "lost"
-	PairMayBeLost PairChange = "mayBeLost" // one of the two verdicts depends on facts that the files lack
-	PairGained    PairChange = "gained"
+	PairLost        PairChange = "lost"
+	PairMayBeLost   PairChange = "mayBeLost" // one of the two verdicts depends on facts that the files lack
+	PairGained      PairChange = "gained"
+	PairMayBeGained PairChange = "mayBeGained"
 )

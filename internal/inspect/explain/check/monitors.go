@@ -37,12 +37,13 @@ func (c *checker) checkMonitors() {
 		return
 	}
 
+	c.report.MonitorHasTargets = map[model.ObjectRef]bool{}
 	mc := monitorCheck{checker: c, targets: map[monitorTargetKey][]monitorTarget{}}
 	for s := range c.Snapshot.Services() {
 		labels := c.ThirdParty.ServiceLabels[s.Name]
 		mc.addTarget(facts.KindServiceMonitor, monitorTarget{ref: explain.ServiceRef(s.Name), labels: labels, service: s})
 	}
-	for _, namespace := range slices.Sorted(c.namespaceNames) {
+	for _, namespace := range slices.Sorted(c.Snapshot.Namespaces()) {
 		for _, pod := range c.Pods.PodsInNamespace(namespace) {
 			mc.addTarget(facts.KindPodMonitor, monitorTarget{ref: pod.Workload(), labels: pod.Labels, pod: &pod})
 		}
@@ -50,14 +51,6 @@ func (c *checker) checkMonitors() {
 
 	for _, m := range c.ThirdParty.Monitors {
 		mc.checkMonitor(m)
-	}
-}
-
-func (c *checker) namespaceNames(yield func(string) bool) {
-	for name := range c.Snapshot.Namespaces() {
-		if !yield(name) {
-			return
-		}
 	}
 }
 
@@ -101,6 +94,7 @@ func (c monitorCheck) checkMonitor(m facts.Monitor) {
 	selected := slices.DeleteFunc(slices.Clone(everywhere), func(t monitorTarget) bool {
 		return m.Namespaces != nil && !slices.Contains(m.Namespaces, t.ref.Namespace)
 	})
+	c.report.MonitorHasTargets[m.Ref] = len(selected) > 0
 	if len(selected) == 0 {
 		c.reportNearMatch(m, everywhere)
 		return
@@ -219,7 +213,7 @@ func (c monitorCheck) reportNearMatch(m facts.Monitor, elsewhere []monitorTarget
 
 // describeNearMatch says why the selector was probably meant for a target, or returns "".
 func (c monitorCheck) describeNearMatch(m facts.Monitor, t monitorTarget) string {
-	if label := policy.MisspelledLabel(m.Selector, t.labels); label != "" {
+	if label := policy.FindMisspelledLabel(m.Selector, t.labels); label != "" {
 		return fmt.Sprintf("%s has %s", t.ref, label)
 	}
 

@@ -118,6 +118,8 @@ type Report struct {
 	NumPartlyChecked int `json:"checkedInPart,omitempty"`
 	// NumNotRendered counts the charts, remote bases and other sources that were skipped.
 	NumNotRendered int `json:"notRendered,omitempty"`
+	// MonitorHasTargets says for each monitor of one root whether it selects a Service or a pod. Merge ignores it.
+	MonitorHasTargets map[model.ObjectRef]bool `json:"-"`
 	// Base is set if the report lists only what has changed since an older checkout.
 	Base *Comparison `json:"base,omitempty"`
 }

@@ -81,9 +81,3 @@ func (p ServicePort) reasonIfUnknownScraperDenied() (because string) {
 	}
 	return because
 }
-
-// MisspelledLabel returns the label, as KEY=VALUE, that a selector misses only by a typo. It returns "" if there is
-// none.
-func MisspelledLabel(s model.Selector, labels map[string]string) string {
-	return findMisspelledLabel(s, labels)
-}

@@ -31,16 +31,16 @@ func (e *Evaluator) findNearMatch(s model.Selector, namespace string) (nearMatch
 	pods := e.workloadsIn(namespace)
 	e.cluster.ChargeSearchBudget(len(pods))
 	for _, pod := range pods {
-		if similarLabel := findMisspelledLabel(s, pod.Labels); similarLabel != "" {
+		if similarLabel := FindMisspelledLabel(s, pod.Labels); similarLabel != "" {
 			return fmt.Sprintf("%s has %s", pod.Workload(), similarLabel), true
 		}
 	}
 	return "", true
 }
 
-// findMisspelledLabel handles a selector that misses a pod by exactly one label. If the pod has that label with a
+// FindMisspelledLabel handles a selector that misses a pod by exactly one label. If the pod has that label with a
 // different spelling, it returns the pod's version as key=value, and otherwise "".
-func findMisspelledLabel(s model.Selector, labels map[string]string) string {
+func FindMisspelledLabel(s model.Selector, labels map[string]string) string {
 	missed := slices.DeleteFunc(requiredLabels(s), func(l [2]string) bool { return labels[l[0]] == l[1] })
 	if len(missed) != 1 {
 		return ""
@@ -121,7 +121,7 @@ func (e *Evaluator) diagnoseUnmatchedPolicy(d netpol.Direction, subject *netpol.
 			continue
 		}
 
-		similarLabel := findMisspelledLabel(selector, subject.Labels.Known)
+		similarLabel := FindMisspelledLabel(selector, subject.Labels.Known)
 		if _, applies := d.Rules(p); !applies || p.NonIsolating {
 			continue
 		}
@@ -145,9 +145,9 @@ func (ev evaluation) diagnoseMisspelledPeer(protocol model.Protocol) model.Findi
 		for _, rule := range rules {
 			for _, wanted := range rule.Peers {
 				switch {
-				case peer.Pod != nil && findMisspelledLabel(wanted.Pods, peer.Pod.Labels.Known) != "":
+				case peer.Pod != nil && FindMisspelledLabel(wanted.Pods, peer.Pod.Labels.Known) != "":
 					return model.PolicyMismatch.Findingf("a rule of %s asks for %s, but %s has %s", p.Ref(), wanted.Pods, remote.name,
-						findMisspelledLabel(wanted.Pods, peer.Pod.Labels.Known))
+						FindMisspelledLabel(wanted.Pods, peer.Pod.Labels.Known))
 				case peer.DNSName == "" || wanted.FQDN == "":
 				case netpol.MatchFQDN(wanted.FQDN, peer.DNSName) == netpol.Yes && !netpol.ProxiesDNS(ev.candidates, c.From):
 					return model.PolicyMismatch.Findingf("%s has toFQDNs, but no rule lets Cilium see the DNS queries", p.Ref()).

@@ -57,7 +57,7 @@ func WriteGitHub(w io.Writer, r check.Report) error {
 			dataEscaper.Replace(formatCIMessage(f)))
 	}
 
-	r.NotChecked = summarizeUnchecked(r.NotChecked)
+	r.NotChecked = summarizeUnchecked(r.NotChecked, verboseHint)
 	summary := strings.Join(summaryAndUncheckedLines(r), "\n")
 	fmt.Fprintf(&b, "::notice title=minato::%s\n", dataEscaper.Replace(summary))
 	_, err := io.WriteString(w, b.String())

@@ -20,9 +20,9 @@ func WriteMarkdown(w io.Writer, r check.Report) error {
 	var b strings.Builder
 	b.WriteString("### minato explain\n\n")
 
-	r.NotChecked = summarizeUnchecked(r.NotChecked)
+	r.NotChecked = summarizeUnchecked(r.NotChecked, "")
 	for _, line := range summaryAndUncheckedLines(r) {
-		b.WriteString(codeSpan(strings.Replace(line, "; -v lists them", "", 1)) + "\n\n")
+		b.WriteString(codeSpan(line) + "\n\n")
 	}
 
 	entries := slices.Concat(r.AllErrors(), r.Findings, r.Notes)

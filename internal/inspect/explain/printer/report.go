@@ -25,7 +25,7 @@ func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 	remarks := r.NotChecked
 	if !l.Verbose {
 		failures = plural.CollapseSimilar(failures)
-		remarks = summarizeUnchecked(remarks)
+		remarks = summarizeUnchecked(remarks, verboseHint)
 	}
 
 	p.addLines("error", failures)
@@ -62,12 +62,14 @@ func SeverityLabel(s check.Severity) string {
 	return string(s)
 }
 
+const verboseHint = "; -v lists them"
+
 // summarizeUnchecked reduces the things that were not checked to one line, so that they do not bury the findings.
-func summarizeUnchecked(remarks []string) []string {
+func summarizeUnchecked(remarks []string, hint string) []string {
 	if len(remarks) <= 1 {
 		return remarks
 	}
-	return []string{plural.Count(len(remarks), "thing") + "; -v lists them"}
+	return []string{plural.Count(len(remarks), "thing") + hint}
 }
 
 func formatComparison(c *check.Comparison) string {
