@@ -38,6 +38,14 @@ func TestBaseReportsReferencesThatStopWorking(t *testing.T) {
 {apiVersion: monitoring.coreos.com/v1, kind: ServiceMonitor, metadata: {name: m}, spec: {
   selector: {matchLabels: {"scrape": shop}}, endpoints: [{port: stats}]}}
 `
+		guarded = caller + `---
+{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: db}, spec: {podSelector: {matchLabels: {app: db}},
+  ingress: [{from: [{podSelector: {matchLabels: {"app": cart}}}, {podSelector: {matchLabels: {app: operator}}}]}]}}
+`
+		beta = shopManifests + `---
+{apiVersion: extensions/v1beta1, kind: Ingress, metadata: {name: shop}, spec: {rules: [{host: shop.example.org,
+  http: {paths: [{backend: {serviceName: web, servicePort: 80}}]}}]}}
+`
 		docs = `
 {apiVersion: v1, kind: Service, metadata: {name: docs}, spec: {type: ExternalName, externalName: docs.example.org,
   ports: [{port: 8000}]}}
@@ -74,6 +82,10 @@ func TestBaseReportsReferencesThatStopWorking(t *testing.T) {
 		{"a monitor's selector", scraped, `"scrape": shop`, "team: billing", 6, "it had targets before"},
 		{"a monitor's target", scraped, "{scrape: shop}", "{team: billing}", 6, "it had targets before"},
 		{"a monitor and its target", scraped, ": shop}", ": store}", 0, quiet},
+		{"a peer without pods", guarded, `"app": cart`, "tier: shop", 6, "selected the pods with app=cart before"},
+		{"a peer with other pods", guarded, `"app": cart`, "app: web", 0, quiet},
+		{"a peer that was unknown", guarded, "app: operator", "app: backup", 0, quiet},
+		{"a port in a beta Ingress", beta, "servicePort: 80", "servicePort: 81", 3, "[BackendPortMissing]"},
 		{"a renamed backend", mesh, "name: docs}", "name: manual}", 6,
 			"a.yaml:6: VirtualService default/mesh: the files have no Service default/docs"},
 		{"a backend's port", contour, "[{port: 8000}]", "[{port: 8001}]", 6, "Service default/docs has no port 8000"},

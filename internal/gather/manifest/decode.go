@@ -307,12 +307,13 @@ func (s *Set) decodeBuiltIn(o *object, b builtInKind) {
 		return
 	case isRemovedBeta:
 		reason := fmt.Sprintf("Kubernetes %s and later do not serve %s; use %s", b.betaRemovedIn, o.apiVersion, b.apiVersion)
-		if !b.isWorkload() {
-			s.rejectObject(o, "apiVersion", reason)
+		s.reportProblem(o, "apiVersion", reason, false)
+		if kind == "Ingress" {
+			o.json = upgradeIngress(o.json)
+		} else if !b.isWorkload() {
+			o.rejected = true
 			return
 		}
-		// Pod templates have not changed, so the error need not hide the pods from all other checks.
-		s.reportProblem(o, "apiVersion", reason, false)
 	case o.apiVersion != b.apiVersion:
 		s.rejectObject(o, "apiVersion", fmt.Sprintf("the API has no %s in %s; use %s", kind, o.apiVersion, b.apiVersion))
 		return
@@ -342,8 +343,10 @@ func (s *Set) decodeBuiltIn(o *object, b builtInKind) {
 		s.reportWarning(o, "", "it looks like a patch, because it has neither a selector nor labels for its pods")
 		return
 	}
-	if isRemovedBeta && o.workload.selector == nil && o.kind != "CronJob" { // the default of the beta versions
-		o.workload.selector = &metav1.LabelSelector{MatchLabels: o.workload.template.Labels}
+	if isRemovedBeta {
+		setBetaSelector(o)
+		o.rejected = len(validateObject(o)) > 0 // the version's error stands for all others
+		return
 	}
 
 	for _, fieldErr := range validateObject(o) {

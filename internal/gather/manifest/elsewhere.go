@@ -1,7 +1,10 @@
 package manifest
 
 import (
+	"slices"
 	"strings"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"minato/internal/model"
 )
@@ -12,6 +15,29 @@ func (e *UnrenderedSources) findCompatiblePart(k objectKey) model.Finding {
 		if other != e.set && other.Has(k.kind, k.namespace, k.name) && e.root.MayUseObjectOf(other.Unrendered.root, k.ref()) {
 			file := other.Locate(k.kind, k.namespace, k.name, "").File
 			return uncheckedFinding("see %s: that file is checked apart, but may be deployed too", file)
+		}
+	}
+	return model.Finding{}
+}
+
+// findInAnyRoot looks for a root that defines k, even one that cannot be deployed with this one.
+func (e *UnrenderedSources) findInAnyRoot(k objectKey) model.Finding {
+	for _, other := range e.allSets {
+		if other != e.set && other.Has(k.kind, k.namespace, k.name) {
+			return uncheckedFinding("see %s: that root is checked apart", other.Root)
+		}
+	}
+	return model.Finding{}
+}
+
+// findUnparsedWorkload looks for a template or an invalid document that may define the pods of a Service.
+func (e *UnrenderedSources) findUnparsedWorkload(svc *corev1.Service) model.Finding {
+	for _, d := range e.set.unparsedDocuments {
+		kind, _ := d.GuessUnparsedObject()
+		lacksLabel := func(key string) bool { return !d.Mentions(key) || !d.Mentions(svc.Spec.Selector[key]) }
+		if slices.Contains(longRunningKinds, kind) && !slices.ContainsFunc(sortedKeys(svc.Spec.Selector), lacksLabel) {
+			file, _ := d.Origin()
+			return uncheckedFinding("%s cannot be parsed, and may define them", file).Fixf("correct or render that file")
 		}
 	}
 	return model.Finding{}

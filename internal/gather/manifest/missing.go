@@ -112,8 +112,10 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 		return model.Finding{}
 	}
 
-	// The selector matches no pod in the namespace. Variables or another root may supply the pods.
-	if why := cmp.Or(e.set.Placeholders.findPossiblySelectedWorkload(svc), e.findPodsInOtherRoot(svc)); why.Text != "" {
+	// The selector matches no pod in the namespace. Variables, another root or a template may supply the pods.
+	why := cmp.Or(e.set.Placeholders.findPossiblySelectedWorkload(svc), e.findPodsInOtherRoot(svc),
+		e.findUnparsedWorkload(svc))
+	if why.Text != "" {
 		return why
 	}
 	// pods in another namespace match, so the Service's namespace may be wrong
@@ -194,6 +196,9 @@ func (e *UnrenderedSources) ExplainMissingService(namespace, name string) model.
 	fallback := cmp.Or(
 		e.findOperatorCreatingService(namespace, name),
 		e.findSourceForNamespace(namespace),
+		e.findMatchingOtherRoot(func(other *Set) bool {
+			return other.Unrendered.findOperatorCreatingService(namespace, name).Text != ""
+		}),
 		e.findWorkloadAllowedToCreate(namespace, "it", "services"),
 	)
 	return e.explainMissingObject(objectKey{"Service", namespace, name}, fallback)
@@ -237,6 +242,8 @@ func (e *UnrenderedSources) explainMissingObject(missing objectKey, fallback mod
 		return e.explainNamespaceMismatch(missing.namespace, otherNamespace)
 	case hasSimilarName:
 		return model.Finding{}
+	case otherNamespace != "" && !hasSiblings && e.findInAnyRoot(missing).Text != "": // a name in another environment
+		return e.findInAnyRoot(missing)
 	case otherNamespace != "":
 		return cmp.Or(e.findOperatorCreatingService(missing.namespace, missing.name),
 			e.findSourceForNamespace(missing.namespace),
@@ -360,12 +367,14 @@ func (s *Set) declaredPods(namespace string) []*pod {
 	return slices.DeleteFunc(slices.Clone(s.podsByNamespace[namespace]), func(p *pod) bool { return p.owner.doc == nil })
 }
 
+// longRunningKinds are the kinds of workloads whose pods are usually behind a Service.
+var longRunningKinds = []string{"Pod", "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController"}
+
 // rejectedWorkload returns the kind and name of a workload in the namespace that the API server would reject, or "".
 func (e *UnrenderedSources) rejectedWorkload(namespace string) string {
-	kinds := []string{"Pod", "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController"}
 	for _, p := range e.set.Problems {
 		k := objectKey{p.Object.Kind, p.Object.Namespace, p.Object.Name}
-		if o := e.set.byKey[k]; o != nil && o.rejected && k.namespace == namespace && slices.Contains(kinds, k.kind) {
+		if o := e.set.byKey[k]; o != nil && o.rejected && k.namespace == namespace && slices.Contains(longRunningKinds, k.kind) {
 			return k.String()
 		}
 	}

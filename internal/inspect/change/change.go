@@ -88,6 +88,7 @@ func Compare(before, after Tree) check.Report {
 	c.compareServiceNames()
 	c.compareMonitors()
 	c.compareServiceReferences()
+	c.comparePolicyPeers()
 	c.compareExposures()
 	c.comparePairs()
 	return c.result

@@ -30,7 +30,7 @@ func (pc *PortCheck) hasOtherRole(declared model.Port) bool {
 
 	mayServeMetrics := model.IsMonitoringName(declared.Name) || model.IsMonitoringName(pc.SuspectPods[0].Owner) ||
 		pc.isSimilar(declared)
-	return !mayServeMetrics && model.IsCommonWebPort(declared.Port)
+	return !mayServeMetrics && (declared.Name != "" || model.IsCommonWebPort(declared.Port))
 }
 
 // isSimilar reports whether a declared port has the name of the failing Service port, or nearly its number.
@@ -84,6 +84,10 @@ func (pc *PortCheck) MayOnlyLackDeclaration() bool {
 	}
 
 	// Other ports of the Service are declared, so the list may only be incomplete. A mistake would leave a declared port
-	// without a purpose: the only one, or one with the same name or a similar number.
-	return len(targets) > 1 && !slices.ContainsFunc(targets, pc.isSimilar)
+	// without a purpose: one with the same name or a similar number, or the only one, unless its name tells its purpose.
+	if slices.ContainsFunc(targets, pc.isSimilar) {
+		return false
+	}
+	isNamed := func(name string) bool { return name != "" }
+	return len(targets) > 1 || (isNamed(targets[0].Name) && pc.hasFailingPortName(isNamed))
 }
