@@ -132,6 +132,8 @@ func TestBaseReportsOnlyWhatAChangeDoes(t *testing.T) {
 			"its SecurityPolicy"},
 		{"a policy shuts out replicas", shop + cartManifest, shop + cartManifest + fmt.Sprintf(policy, "cart"), 0,
 			"Deployment default/web can no longer reach default/web:80/tcp"},
+		{"a rule for unknown pod IPs is removed", shop + strings.Replace(policy, "podSelector: {matchLabels: {app: %s}}",
+			"ipBlock: {cidr: 10.1.0.0/16}", 1), shop, 0, "Deployment default/web may now reach default/web:80/tcp"},
 		{"a policy drops a client that is not in the files", shop + fmt.Sprintf(policy, "prometheus"), shop + fmt.Sprintf(policy, "web"),
 			0, "pods in namespace default with app=prometheus can no longer reach"},
 	} {

@@ -242,11 +242,10 @@ func (e *UnrenderedSources) explainMissingObject(missing objectKey, fallback mod
 		return e.explainNamespaceMismatch(missing.namespace, otherNamespace)
 	case hasSimilarName:
 		return model.Finding{}
-	case otherNamespace != "" && !hasSiblings && e.findInAnyRoot(missing).Text != "": // a name in another environment
-		return e.findInAnyRoot(missing)
 	case otherNamespace != "":
 		return cmp.Or(e.findOperatorCreatingService(missing.namespace, missing.name),
 			e.findSourceForNamespace(missing.namespace),
+			e.findInAnyRoot(missing), // so the reference may be meant for another environment
 			e.explainNamespaceMismatch(missing.namespace, otherNamespace))
 	}
 

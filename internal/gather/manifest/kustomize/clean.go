@@ -113,12 +113,14 @@ func (c *cleaner) reportProblem(field, entry, reason string, warning bool) {
 func (c *cleaner) warnSkipped(field, reason string) { c.reportProblem(field, "", reason, true) }
 
 // rewriteToLocalPath rewrites *entry to a safe local path and reports whether it may be kept. If not, it records a
-// problem. An empty entry is kept unchanged.
+// problem. An empty entry is kept unchanged. The entry must name something that kustomize parses.
 func (c *cleaner) rewriteToLocalPath(field string, entry *string) bool {
-	return c.rewriteToLocalPathNamed(field, entry, entryName(*entry))
+	ok := c.rewriteToLocalPathNamed(field, entry, entryName(*entry))
+	c.parsedFiles[resolvePath(c.dir, *entry)] = true
+	return ok
 }
 
-// rewriteToLocalPathNamed is like rewriteToLocalPath, but refers to the entry as displayName in messages.
+// rewriteToLocalPathNamed is like rewriteToLocalPath for any file, and calls the entry displayName in messages.
 func (c *cleaner) rewriteToLocalPathNamed(field string, entry *string, displayName string) bool {
 	path, ok := c.localPath(*entry)
 	_, err := os.Stat(resolvePath(c.dir, *entry))

@@ -33,6 +33,7 @@ type build struct {
 	sourcesByPlaceholder  map[string]UnrenderedSource // by the placeholder object's name
 	patches               []patch                     // overlay patches come before base patches
 	generatorFiles        map[string]bool             // inputs of generators, which need not be YAML
+	parsedFiles map[string]bool // resources, patches and the like, which may also be inputs of generators
 	documentsByFile       map[string][]*document.Document
 }
 
@@ -85,9 +86,11 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 	return b.serveKustomization(path, doc, &k, isTarget)
 }
 
+func (b *build) mustBeYAML(path string) bool { return b.parsedFiles[path] || !b.generatorFiles[path] }
+
 // reportIgnoredText reports the objects of a resource that kustomize drops, because no "---" precedes them.
 func (b *build) reportIgnoredText(path string, text []byte) {
-	if b.generatorFiles[path] {
+	if !b.mustBeYAML(path) {
 		return
 	}
 	for _, d := range document.Split(b.DisplayName(path), text) {
@@ -136,13 +139,11 @@ func hasAlias(text []byte) bool {
 // checkAliasExpansion returns a problem if a file with YAML aliases fails to parse. This catches recursive or
 // exponentially expanding aliases, on which kustomize would run out of memory.
 func (b *build) checkAliasExpansion(path string, text []byte) *document.Diagnostic {
-	if !hasAlias(text) {
+	if !b.mustBeYAML(path) || !hasAlias(text) {
 		return nil
 	}
 	for _, d := range b.loadDocuments(path) {
-		_, problem := d.JSON()
-		mustBeYAML := !b.generatorFiles[path] || d.Mentions("apiVersion")
-		if problem != nil && mustBeYAML {
+		if _, problem := d.JSON(); problem != nil {
 			return problem
 		}
 	}

@@ -202,3 +202,13 @@ func TestAliasesThatNeverEndAreAnError(t *testing.T) {
 		}
 	}
 }
+
+func TestAScriptInAConfigMapNeedNotBeYAML(t *testing.T) {
+	_, r := render(folderWith(t, map[string]string{
+		"kustomization.yaml": "configMapGenerator: [{name: b, files: [run.sh]}]",
+		"run.sh":             "rm *.old >&2\ncat <<EOF\napiVersion: v1\nEOF\n",
+	}))
+	if len(r.Problems) != 0 {
+		t.Errorf("got %+v", r.Problems)
+	}
+}

@@ -107,7 +107,7 @@ func portStateFromProbes(s *model.Service, p *model.Pod, port uint16) (state Por
 
 	// The different port is expected if the pod declares it, the Service targets it, or it is a common health check port.
 	declared := slices.ContainsFunc(p.Ports, func(c model.Port) bool { return c.Port == probed })
-	if probed == port || declared || len(servicePortsForTarget(s, probed)) > 0 || model.IsHealthPort(probed) {
+	if probed == port || declared || len(servicePortsForTarget(s, probed, model.TCP)) > 0 || model.IsHealthPort(probed) {
 		return state
 	}
 
@@ -202,7 +202,7 @@ func (pc *PortCheck) Add(cluster *Cluster, p model.Pod, addr netip.AddrPort) Por
 // so the client may simply have chosen the wrong one.
 func (pc *PortCheck) findAlternativeServicePort(cluster *Cluster, p *model.Pod) string {
 	ports := pc.FirstSuspect.sortedAlternativePorts()
-	failingPorts := servicePortsForTarget(pc.Service, pc.Port)
+	failingPorts := servicePortsForTarget(pc.Service, pc.Port, model.TCP)
 	if cluster.BulkMode || len(ports) != 1 || ports[0] == pc.Port || len(failingPorts) == 0 ||
 		failingPorts[0].Port != pc.Port {
 		return ""
@@ -212,7 +212,7 @@ func (pc *PortCheck) findAlternativeServicePort(cluster *Cluster, p *model.Pod) 
 		if s.Selector == "" || !p.Matches(s.Selector) {
 			continue
 		}
-		if to := servicePortsForTarget(s, ports[0]); len(to) > 0 && to[0].Port != pc.Port {
+		if to := servicePortsForTarget(s, ports[0], model.TCP); len(to) > 0 && to[0].Port != pc.Port {
 			return fmt.Sprintf("port %d of Service %s", to[0].Port, s.Name)
 		}
 	}
@@ -275,7 +275,7 @@ func (pc *PortCheck) Advice() string {
 	// A headless Service does not translate ports. If the client used the Service's port, suggest the targetPort.
 	for _, other := range alternativePorts {
 		isRequestedPort := func(p model.Port) bool { return p.Port == pc.Port }
-		if pc.Service == nil && slices.ContainsFunc(servicePortsForTarget(pc.RequestedService, other), isRequestedPort) {
+		if pc.Service == nil && slices.ContainsFunc(servicePortsForTarget(pc.RequestedService, other, model.TCP), isRequestedPort) {
 			suggestedPort = fmt.Sprint(other, ", the targetPort")
 		}
 	}

@@ -47,12 +47,12 @@ func (pc *PortCheck) likelyTargetNumbers() (numbers []uint16) {
 }
 
 func (pc *PortCheck) isTargeted(declared model.Port) bool {
-	return len(servicePortsForTarget(pc.Service, declared.Port)) > 0
+	return len(servicePortsForTarget(pc.Service, declared.Port, declared.Protocol)) > 0
 }
 
 // hasFailingPortName reports whether a Service port that leads to the undeclared port has a name that matches.
 func (pc *PortCheck) hasFailingPortName(matches func(name string) bool) bool {
-	failing := servicePortsForTarget(pc.Service, pc.Port)
+	failing := servicePortsForTarget(pc.Service, pc.Port, pc.Protocol)
 	return slices.ContainsFunc(failing, func(p model.Port) bool { return matches(p.Name) })
 }
 

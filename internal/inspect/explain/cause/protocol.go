@@ -22,7 +22,7 @@ type protocolHint struct {
 func DiagnoseProtocol(
 	hop explain.Hop, s *model.Service, p *model.Pod, port uint16,
 ) (finding model.Finding, certain bool) {
-	ports := servicePortsForTarget(s, port)
+	ports := servicePortsForTarget(s, port, model.TCP)
 	hints := slices.Concat(hintsFromPod(p, port), hintsFromAppProtocol(ports))
 	conventional := hintsFromConvention(ports, p, port)
 	if len(hints) == 0 || hints[0].protocol != explain.H2C { // a port named "http" must not overrule gRPC
@@ -58,21 +58,21 @@ func DiagnoseProtocol(
 
 // DeclaresH2C reports whether a backend's port is declared for gRPC or HTTP/2 without TLS. s and p may be nil.
 func DeclaresH2C(s *model.Service, p *model.Pod, port uint16) bool {
-	ports := servicePortsForTarget(s, port)
+	ports := servicePortsForTarget(s, port, model.TCP)
 	hints := slices.Concat(hintsFromPod(p, port), hintsFromAppProtocol(ports))
 	isH2C := func(h protocolHint) bool { return h.protocol == explain.H2C }
 	hasH2CName := func(p model.Port) bool { return p.Name == "grpc" || p.Name == "h2c" }
 	return slices.ContainsFunc(hints, isH2C) || slices.ContainsFunc(ports, hasH2CName)
 }
 
-// servicePortsForTarget returns the TCP ports of Service s whose endpoints use the port target. s may be nil.
-func servicePortsForTarget(s *model.Service, target uint16) (ports []model.Port) {
+// servicePortsForTarget returns the ports of Service s whose endpoints use the port target. s may be nil.
+func servicePortsForTarget(s *model.Service, target uint16, protocol model.Protocol) (ports []model.Port) {
 	if s == nil {
 		return nil
 	}
 	for _, p := range s.Ports {
-		for b := range s.Backends(p.Name, model.TCP) {
-			if p.Protocol == model.TCP && b.Addr.Port() == target {
+		for b := range s.Backends(p.Name, protocol) {
+			if p.Protocol == protocol && b.Addr.Port() == target {
 				ports = append(ports, p)
 				break
 			}
