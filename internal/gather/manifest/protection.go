@@ -72,6 +72,9 @@ func (p *Protections) OfIngress(ref model.ObjectRef, controller Controller, hasT
 	return result
 }
 
+// OfDefaultTLSOption returns the protection of Traefik's TLSOption "default".
+func (p *Protections) OfDefaultTLSOption() facts.Protection { return p.traefik.OfDefaultTLSOption() }
+
 // NginxAnnotation returns the value of one of ingress-nginx's annotations, which is named without its prefix.
 func (p *Protections) NginxAnnotation(ref model.ObjectRef, name string) string {
 	return p.set.Annotations(ref)[nginx.AnnotationPrefix+name]

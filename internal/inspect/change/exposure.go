@@ -3,14 +3,11 @@ package change
 import (
 	"cmp"
 	"fmt"
-	"math"
-	"regexp"
 	"slices"
 	"strings"
 
 	"minato/internal/gather/facts"
 	"minato/internal/gather/manifest"
-	"minato/internal/gather/thirdparty"
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
 	"minato/internal/model/netpol"
@@ -33,6 +30,9 @@ type exposure struct {
 	isRedirect       bool // takes requests from other rules, but exposes no backend
 	isCanary         bool // has the protection of its main Ingress, whatever its own annotations say
 	isDefaultBackend bool
+	// mayOnlyRedirect marks a Traefik router without TLS at the secure entry point, if it redirects to HTTPS.
+	mayOnlyRedirect bool
+	usesTLSOption   bool // Traefik terminates TLS for it
 
 	match
 	entrance            entrance
@@ -70,6 +70,8 @@ func listExposures(cluster *Cluster) []*exposure {
 	l.addServices()
 	l.addIngresses()
 	l.addTraefikRoutes()
+	l.dropRedirectRouters()
+	l.resolveTLSOptionConflicts()
 	for route := range cluster.World.Snapshot.GatewayAPI.Routes.Values() {
 		l.addRoute(route)
 	}
@@ -113,117 +115,6 @@ func formatServicePort(name model.ServiceName, port model.Port) string {
 	return fmt.Sprintf("%s:%d/%s", name, port.Port, port.Protocol)
 }
 
-// tlsAnnotationPattern matches the annotations, as KEY=VALUE, that give an Ingress TLS without spec.tls.
-var tlsAnnotationPattern = regexp.MustCompile(`/(router\.tls|force-ssl-redirect|ssl-passthrough)=true$|` +
-	`/router\.entrypoints=(websecure|https)$|/(certificate-arn|managed-certificates|pre-shared-cert)=.`)
-
-// ingressHosts holds the settings of a host, which apply to the paths of all its Ingresses.
-type ingressHosts struct {
-	hasCertificate  map[string]bool
-	verifiesClients map[[2]string]bool // by class and host; only in ingress-nginx
-}
-
-func (l *exposureLister) addIngresses() {
-	hosts := ingressHosts{map[string]bool{}, map[[2]string]bool{}}
-	for ing := range l.World.Snapshot.Ingresses() {
-		tls := ing.Policy().TLS
-		isTraefik := l.protections.ControllerOf(ing.Class) == manifest.TraefikController
-		if !isTraefik && tls.HasClientAuth() && tls.ClientAuth.Mode == model.ClientAuthRequired {
-			for _, rule := range ing.Rules {
-				hosts.verifiesClients[[2]string{ing.Class, rule.Host}] = true
-			}
-		}
-		for _, tls := range ing.TLS {
-			for _, host := range tls.Hosts {
-				hosts.hasCertificate[host] = true
-			}
-		}
-	}
-
-	for ing := range l.World.Snapshot.Ingresses() {
-		l.addIngress(ing, hosts)
-	}
-}
-
-func (l *exposureLister) addIngress(ing *model.Ingress, hosts ingressHosts) {
-	for _, rule := range ing.Rules {
-		e := l.describeIngressHost(ing, rule.Host, hosts)
-		for _, path := range rule.Paths {
-			l.addIngressPath(e, ing, path)
-		}
-	}
-	if ing.DefaultBackend == nil {
-		return
-	}
-
-	// Traefik uses a default backend for all hosts, and others for the hosts of its Ingress.
-	rules := ing.Rules
-	if len(rules) == 0 || l.protections.ControllerOf(ing.Class) == manifest.TraefikController {
-		rules = []model.IngressRule{{}}
-	}
-	for _, rule := range rules {
-		e := l.describeIngressHost(ing, rule.Host, hosts)
-		e.isDefaultBackend = true
-		l.addIngressPath(e, ing, model.IngressPath{Path: "/", Type: model.PathPrefix, Backend: *ing.DefaultBackend})
-	}
-}
-
-// describeIngressHost returns what the paths of an Ingress have in common for one host.
-func (l *exposureLister) describeIngressHost(ing *model.Ingress, host string, hosts ingressHosts) exposure {
-	e := exposure{object: model.ObjectRef{Kind: "Ingress", ObjectName: ing.Name}, hasOneLabelWildcard: true}
-	controller := l.protections.ControllerOf(ing.Class)
-	e.host = strings.ToLower(host)
-	e.entrance.proxy = "class " + ing.Class
-	e.ownsHost = controller != manifest.TraefikController
-	e.isCanary = ing.Canary != nil && controller != manifest.TraefikController
-
-	_, domain, _ := strings.Cut(host, ".")
-	hasTLS := hosts.hasCertificate[host] || hosts.hasCertificate["*."+domain] ||
-		slices.ContainsFunc(ing.TLS, func(tls model.IngressTLS) bool { return len(tls.Hosts) == 0 })
-	for key, value := range l.Set.Annotations(e.object) {
-		hasTLS = hasTLS || tlsAnnotationPattern.MatchString(key+"="+value)
-	}
-	e.hasTLS = netpol.FromBool(hasTLS)
-
-	switch isRedirectOff := ing.Policy().HTTPSRedirect == model.RedirectNever; {
-	case !hasTLS, isRedirectOff && l.protections.NginxAnnotation(e.object, "ssl-redirect") != "":
-		e.servesPlainHTTP = netpol.Yes
-	case isRedirectOff: // another controller decides
-		e.servesPlainHTTP = netpol.Unknown
-	}
-
-	e.Protection = l.ingressProtection(e.object, ing, controller, hasTLS)
-	e.HasClientCertificate = e.HasClientCertificate || hosts.verifiesClients[[2]string{ing.Class, host}]
-	return e
-}
-
-func (l *exposureLister) addIngressPath(e exposure, ing *model.Ingress, path model.IngressPath) {
-	e.setURL(e.host, path.Path)
-	e.backends = []model.ServiceName{{Namespace: ing.Name.Namespace, Name: path.Backend.Service}}
-	e.pathType = path.Type
-	if strings.ContainsAny(e.path, `*(^$\[`) || (ing.UseRegex && strings.ContainsAny(e.path, "+?|")) {
-		e.setPathRegexp("^(?:%s)")
-	}
-
-	e.rank = rankHostAndPath(e.match)
-	copies := []exposure{e}
-	if l.protections.ControllerOf(ing.Class) == manifest.TraefikController {
-		router := thirdparty.IngressRouter(l.Set.Annotations(e.object), e.host, e.path)
-		e.rank = precedence{router.Priority}
-		if e.pathType == model.PathExact {
-			e.rank[1] = 1
-		}
-		copies = atEntryPoints(e, router)
-	}
-
-	for _, e := range copies {
-		if e.isDefaultBackend {
-			e.rank = precedence{math.MinInt, len(e.host)}
-		}
-		l.add(e)
-	}
-}
-
 // rankHostAndPath prefers the more specific host, then an exact path, and then the longer path.
 func rankHostAndPath(m match) precedence {
 	r := precedence{len(m.host), 0, len(m.path)}
@@ -238,37 +129,6 @@ func rankHostAndPath(m match) precedence {
 		r[2] = max(1, len(strings.TrimSuffix(m.path, "/")))
 	}
 	return r
-}
-
-// ingressProtection combines the annotations that minato evaluates with those that it only recognizes.
-func (l *exposureLister) ingressProtection(
-	ref model.ObjectRef, ing *model.Ingress, controller manifest.Controller, hasTLS bool,
-) facts.Protection {
-	p := l.protections.OfIngress(ref, controller, hasTLS)
-	if controller == manifest.TraefikController {
-		return p
-	}
-
-	access := ing.Policy().Access
-	evaluated := accessProtection(access)
-	p.Recognized = slices.DeleteFunc(p.Recognized, func(name string) bool {
-		switch {
-		case strings.Contains(name, "/auth-tls-"):
-			return ing.Policy().TLS.HasClientAuth()
-		case strings.Contains(name, "/auth-"), strings.HasSuffix(name, "/satisfy"):
-			return evaluated.HasLogin
-		}
-		isAllowlist := strings.HasSuffix(name, "whitelist-source-range") || strings.HasSuffix(name, "allowlist-source-range")
-		return len(evaluated.Allowlist) > 0 && isAllowlist
-	})
-
-	// Without auth-type, minato refuses all requests, but ingress-nginx serves them without a login.
-	if evaluated.HasLogin && access.External == nil && l.protections.NginxAnnotation(ref, "auth-type") == "" {
-		evaluated.HasLogin = false
-		evaluated.SatisfyAny = false
-	}
-	p.Add(evaluated)
-	return p
 }
 
 func accessProtection(access *model.AccessControl) facts.Protection {

@@ -48,13 +48,57 @@ func atEntryPoints(e exposure, router *facts.TraefikRoute) (copies []exposure) {
 				e.servesPlainHTTP = netpol.Unknown
 			}
 		case e.RedirectsToHTTPS && e.hasTLS == netpol.No && len(names) > 1:
-			continue // the router is meant only for plain requests
+			e.mayOnlyRedirect = true
+			e.hasTLS = netpol.Unknown
+			e.entrance.port += " with TLS"
 		default:
+			e.usesTLSOption = e.hasTLS == netpol.Yes
 			e.entrance.port += " with TLS"
 		}
 		copies = append(copies, e)
 	}
 	return copies
+}
+
+// dropRedirectRouters removes the routers that are meant only for plain requests. If no other router serves its host,
+// such a router also serves HTTPS, because Traefik's chart enables TLS for the whole entry point.
+func (l *exposureLister) dropRedirectRouters() {
+	isServed := map[string]bool{}
+	for _, e := range l.exposures {
+		isServed[e.host] = isServed[e.host] || !(e.isRedirect || e.mayOnlyRedirect)
+	}
+
+	l.exposures = slices.DeleteFunc(l.exposures, func(e *exposure) bool {
+		isCatchAll := e.host == "" || e.hostRegexp != nil
+		return e.mayOnlyRedirect && (isServed[e.host] || isCatchAll || len(e.backends) == 0)
+	})
+}
+
+// resolveTLSOptionConflicts applies the TLSOption "default" to the hosts whose routers disagree about client
+// certificates, as Traefik does. The handshake comes before the path, so a host can have only one option.
+func (l *exposureLister) resolveTLSOptionConflicts() {
+	type server struct {
+		entrance entrance
+		host     string
+	}
+
+	routers := map[server][]*exposure{}
+	for _, e := range l.exposures {
+		if e.usesTLSOption && e.host != "" && e.path != "" {
+			key := server{e.entrance, e.host}
+			routers[key] = append(routers[key], e)
+		}
+	}
+
+	byDefault := l.protections.OfDefaultTLSOption().HasClientCertificate
+	for _, all := range routers {
+		differs := func(e *exposure) bool { return e.HasClientCertificate != all[0].HasClientCertificate }
+		if slices.ContainsFunc(all, differs) {
+			for _, e := range all {
+				e.HasClientCertificate = byDefault
+			}
+		}
+	}
 }
 
 // withTraefikTerm returns e for one alternative of a rule, whose matchers must all match.

@@ -116,6 +116,18 @@ func (m match) pathPrefix() string {
 	return ""
 }
 
+// hostSuffix returns a text with which every host that matches hostRegexp ends.
+func (m match) hostSuffix() string {
+	parsed, err := syntax.Parse(m.hostRegexp.String(), syntax.Perl)
+	if err != nil || parsed.Op != syntax.OpConcat || parsed.Sub[len(parsed.Sub)-1].Op != syntax.OpEndText {
+		return ""
+	}
+	if last := parsed.Sub[len(parsed.Sub)-2]; last.Op == syntax.OpLiteral && last.Flags&syntax.FoldCase == 0 {
+		return string(last.Rune)
+	}
+	return ""
+}
+
 // sampleHost returns a host that the rule takes.
 func (m match) sampleHost() string {
 	if m.hostRegexp != nil {

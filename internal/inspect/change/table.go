@@ -22,7 +22,7 @@ type ruleTable struct {
 	cluster     *Cluster
 	rules       []*exposure
 	hosts       map[string]*hostRules
-	regexpHosts []*hostRules
+	regexpHosts map[string][]*exposure // by match.hostSuffix: one rule of each host
 	addresses   map[string][]*exposure
 }
 
@@ -36,10 +36,11 @@ type hostRules struct {
 
 func newRuleTable(cluster *Cluster) *ruleTable {
 	t := &ruleTable{
-		cluster:   cluster,
-		rules:     listExposures(cluster),
-		hosts:     map[string]*hostRules{},
-		addresses: map[string][]*exposure{},
+		cluster:     cluster,
+		rules:       listExposures(cluster),
+		hosts:       map[string]*hostRules{},
+		addresses:   map[string][]*exposure{},
+		regexpHosts: map[string][]*exposure{},
 	}
 
 	// A URL has TLS if any port of its proxy has.
@@ -68,7 +69,8 @@ func (t *ruleTable) add(e *exposure) {
 		h = &hostRules{byPrefix: map[string][]*exposure{}, signatures: map[string]bool{}, owned: map[entrance]bool{}}
 		t.hosts[e.host] = h
 		if e.hostRegexp != nil {
-			t.regexpHosts = append(t.regexpHosts, h)
+			suffix := e.hostSuffix()
+			t.regexpHosts[suffix] = append(t.regexpHosts[suffix], e)
 		}
 	}
 
@@ -106,9 +108,11 @@ func (t *ruleTable) coveringHosts(name string) (hosts []string) {
 	for _, domain, ok := strings.Cut(name, "."); ok; _, domain, ok = strings.Cut(domain, ".") {
 		hosts = append(hosts, "*."+domain)
 	}
-	for _, h := range t.regexpHosts {
-		if e := h.rules[0]; e.host != name && e.takesHost(name) {
-			hosts = append(hosts, e.host)
+	for start := range len(name) + 1 {
+		for _, e := range t.regexpHosts[name[start:]] {
+			if e.host != name && e.takesHost(name) {
+				hosts = append(hosts, e.host)
+			}
 		}
 	}
 

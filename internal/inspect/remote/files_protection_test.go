@@ -102,6 +102,19 @@ func TestLostProtection(t *testing.T) {
 		text := ingress("regex", "a.test/PATH", annotations+nginx+"use-regex: 'true'")
 		return strings.NewReplacer("/PATH", "'"+path+"'", "Prefix", "ImplementationSpecific").Replace(text)
 	}
+	const router = "traefik.ingress.kubernetes.io/router."
+	exact := strings.NewReplacer("Prefix", "Exact").Replace
+	specific := strings.NewReplacer("Prefix", "ImplementationSpecific").Replace
+	internal := strings.Replace(withTLS(ingress("internal", "a.test/", "")), "Name: nginx", "Name: nginx-internal", 1)
+	health := exact(ingress("health", "a.test/health", ""))
+	subpaths := regex("/a/.*", login)
+	withOption := strings.NewReplacer("tls: {", "tls: {options: {name: mtls}").Replace
+	api := withOption(route(rule(host+" && PathPrefix(`/api`)", "")))
+	site := traefik("IngressRoute", "site", "tls: {}, routes: ["+open+"]")
+	redirecting := func(middlewares string) string {
+		return traefik("Middleware", "secure", "redirectScheme: {scheme: https}") +
+			traefik("IngressRoute", "both", "routes: ["+rule(host, "{name: secure}, "+middlewares)+"]")
+	}
 	defaultOption := traefik("TLSOption", "default", "clientAuth: {clientAuthType: RequireAndVerifyClientCert}")
 	httpRoute := func(name, listener, rule string) string {
 		return fmt.Sprintf("---\n{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: %s}, spec: "+
@@ -196,6 +209,33 @@ func TestLostProtection(t *testing.T) {
 		{"default TLS option moves", defaultOption + route(open), defaultOption + withTLS(inTraefik(root(""))), ""},
 		{"default TLS option deleted", defaultOption + withTLS(inTraefik(root(""))), withTLS(inTraefik(root(""))),
 			lostCertificates},
+		{"use-regex dropped", root("") + subpaths, root("") + strings.Replace(subpaths, "'true'", "'false'", 1),
+			lostLogin + "a/"},
+		{"a rewrite widens an exact path", root(login) + health,
+			root(login) + health + admin(login+nginx+"rewrite-target: /"), lostLogin + "health*"},
+		{"ImplementationSpecific in nginx", root(login) + admin(""), root(login) + specific(admin("")), ""},
+		{"passthrough", root(login), root(login + nginx + "ssl-passthrough: 'true'"), "may have " + lostLogin},
+		{"login beside passthrough", root(login + nginx + "ssl-passthrough: 'true'"),
+			root(login + nginx + "ssl-passthrough: 'true', team: a"), ""},
+		{"TLS only in another class", withTLS(root("")) + internal, root("") + internal, "lost TLS: a.test/"},
+		{"TLS by an ignored annotation", inTraefik(withTLS(root(nginx + "force-ssl-redirect: 'true'"))),
+			inTraefik(root(nginx + "force-ssl-redirect: 'true'")), "lost TLS: a.test/"},
+		{"TLS by a resolver", inTraefik(root(router + "tls: 'true'")), inTraefik(root(router + "tls.certresolver: a")), ""},
+		{"Traefik prefers the longer rule", inTraefik(exact(admin(chained))),
+			inTraefik(exact(admin(chained)) + root("")), lostLogin + "admin"},
+		{"Traefik's prefix ignores segments", inTraefik(root("") + specific(admin(chained))),
+			inTraefik(root("") + admin(chained)), ""},
+		{"path matcher", inTraefik(root("") + specific(ingress("a", "a.test/administration", chained))),
+			inTraefik(root("") + specific(ingress("a", "a.test/administration", chained+","+router+"pathmatcher: Path"))),
+			lostLogin + "administration*"},
+		{"Traefik ignores a default backend beside rules", inTraefik(docs + admin(chained)), inTraefik(docs), ""},
+		{"conflicting TLS options", api, api + site, lostCertificates + "api"},
+		{"equal TLS options", api, api + withOption(site), ""},
+		{"second default TLS option", defaultOption + route(open),
+			defaultOption + strings.Replace(defaultOption, "default", "default, namespace: b", 1) + route(open),
+			lostCertificates},
+		{"login behind a redirect", redirecting("{name: login}"), redirecting(""), lostLogin},
+		{"redirect at all entry points", route(guarded), route(guarded) + redirecting(""), ""},
 		{"canary", root(login),
 			root(login) + ingress("canary", "a.test/", nginx+"canary: 'true',"+nginx+"canary-weight: '10'"), ""},
 	} {
