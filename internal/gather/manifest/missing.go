@@ -373,7 +373,8 @@ var longRunningKinds = []string{"Pod", "Deployment", "StatefulSet", "DaemonSet",
 func (e *UnrenderedSources) rejectedWorkload(namespace string) string {
 	for _, p := range e.set.Problems {
 		k := objectKey{p.Object.Kind, p.Object.Namespace, p.Object.Name}
-		if o := e.set.byKey[k]; o != nil && o.rejected && k.namespace == namespace && slices.Contains(longRunningKinds, k.kind) {
+		o := e.set.byKey[k]
+		if o != nil && o.rejected && k.namespace == namespace && slices.Contains(longRunningKinds, k.kind) {
 			return k.String()
 		}
 	}

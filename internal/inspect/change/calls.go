@@ -18,11 +18,11 @@ type callKey struct {
 
 func keyOfCall(call *check.Call) callKey { return callKey{call.Workload(), call.To} }
 
-func indexCalls(tree Tree) variants[callKey, *check.Call] {
-	index := variants[callKey, *check.Call]{}
+func indexCalls[K callKey | settingKey](tree Tree, keyOf func(*check.Call) K) variants[K, *check.Call] {
+	index := variants[K, *check.Call]{}
 	for _, cluster := range tree.Merged {
 		for _, call := range cluster.Report.Calls {
-			index.add(keyOfCall(call), cluster.Root, call)
+			index.add(keyOf(call), cluster.Root, call)
 		}
 	}
 	return index

@@ -67,11 +67,11 @@ func Compare(before, after Tree) check.Report {
 		before:      before,
 		after:       after,
 		result:      after.Report,
-		oldCalls:    indexCalls(before),
+		oldCalls:    indexCalls(before, keyOfCall),
 		oldServices: indexServices(before),
 
-		oldSettings:     indexSettings(before),
-		newSettings:     indexSettings(after),
+		oldSettings:     indexCalls(before, keyOfSetting),
+		newSettings:     indexCalls(after, keyOfSetting),
 		oldServiceNames: indexServiceNames(before),
 	}
 	c.result.Base = &check.Comparison{}

@@ -24,16 +24,6 @@ func keyOfSetting(call *check.Call) settingKey {
 	return settingKey{call.Workload(), normalize(call.Setting), call.Port}
 }
 
-func indexSettings(tree Tree) variants[settingKey, *check.Call] {
-	index := variants[settingKey, *check.Call]{}
-	for _, cluster := range tree.Merged {
-		for _, call := range cluster.Report.Calls {
-			index.add(keyOfSetting(call), cluster.Root, call)
-		}
-	}
-	return index
-}
-
 // replacedAddress returns the working address that a new call has replaced in its setting, or "".
 func (c *comparison) replacedAddress(call *check.Call, root string) string {
 	old := c.oldSettings.counterparts(keyOfSetting(call), root)

@@ -33,7 +33,7 @@ type build struct {
 	sourcesByPlaceholder  map[string]UnrenderedSource // by the placeholder object's name
 	patches               []patch                     // overlay patches come before base patches
 	generatorFiles        map[string]bool             // inputs of generators, which need not be YAML
-	parsedFiles map[string]bool // resources, patches and the like, which may also be inputs of generators
+	parsedFiles           map[string]bool             // resources and patches, even if generators use them too
 	documentsByFile       map[string][]*document.Document
 }
 

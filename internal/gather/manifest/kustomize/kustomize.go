@@ -161,7 +161,7 @@ func newBuild(t Target) *build {
 		Target:               t,
 		repoRoot:             cmp.Or(t.Tree.Root(t.Dir), t.RootDir),
 		inMemoryFiles:        map[string][]byte{},
-		parsedFiles: map[string]bool{},
+		parsedFiles:          map[string]bool{},
 		generatorFiles:       map[string]bool{},
 		documentsByFile:      map[string][]*document.Document{},
 		sourcesByPlaceholder: map[string]UnrenderedSource{},

@@ -275,7 +275,8 @@ func (pc *PortCheck) Advice() string {
 	// A headless Service does not translate ports. If the client used the Service's port, suggest the targetPort.
 	for _, other := range alternativePorts {
 		isRequestedPort := func(p model.Port) bool { return p.Port == pc.Port }
-		if pc.Service == nil && slices.ContainsFunc(servicePortsForTarget(pc.RequestedService, other, model.TCP), isRequestedPort) {
+		servicePorts := servicePortsForTarget(pc.RequestedService, other, model.TCP)
+		if pc.Service == nil && slices.ContainsFunc(servicePorts, isRequestedPort) {
 			suggestedPort = fmt.Sprint(other, ", the targetPort")
 		}
 	}
