@@ -76,6 +76,9 @@ type Ingress struct {
 // may share it.
 func (i *Ingress) Policy() *RoutePolicy { return cmp.Or(i.policy, DefaultRoutePolicy) }
 
+// RequiresRegex reports whether use-regex or rewrite-target turns one of the paths into a regular expression.
+func (i *Ingress) RequiresRegex(path string) bool { return i.UseRegex || i.Policy().RewritesPath(path) }
+
 // SetPolicy replaces the route policy. A zero policy is not stored, so that the shared default is used.
 func (i *Ingress) SetPolicy(p RoutePolicy) {
 	i.policy = &p

@@ -277,6 +277,13 @@ func PrefixIfNotEmpty(prefix, s string) string {
 // RestrictsAccess reports whether the policy has access control, and thus may reject requests.
 func (p *RoutePolicy) RestrictsAccess() bool { return p.Access != nil }
 
+// RewritesPath reports whether a rewrite-target applies to path. As in ingress-nginx, a target that is equal to the
+// path does not.
+func (p *RoutePolicy) RewritesPath(path string) bool {
+	equalsPath := len(p.Rewrite) == 1 && p.Rewrite[0].Variable == "" && p.Rewrite[0].Literal == path
+	return len(p.Rewrite) > 0 && !equalsPath
+}
+
 // Attributes returns a human-readable string for each setting that is in use. It never includes passwords.
 func (p *RoutePolicy) Attributes() []string {
 	var attrs []string

@@ -2,7 +2,6 @@ package facts
 
 import (
 	"fmt"
-	"slices"
 
 	"minato/internal/model"
 )
@@ -46,9 +45,12 @@ func (r *TraefikRoute) Protocol() model.Protocol {
 // SecureEntryPoint is the entry point at which Traefik's chart enables TLS for all routes.
 const SecureEntryPoint = "websecure"
 
+// IsSecureEntryPoint reports whether an entry point has one of the usual names for HTTPS.
+func IsSecureEntryPoint(name string) bool { return name == SecureEntryPoint || name == "https" }
+
 // HasOnlySecureEntryPoint reports whether the route probably has TLS even if it does not ask for it.
 func (r *TraefikRoute) HasOnlySecureEntryPoint() bool {
-	return slices.Equal(r.EntryPoints, []string{SecureEntryPoint})
+	return len(r.EntryPoints) == 1 && IsSecureEntryPoint(r.EntryPoints[0])
 }
 
 // Field returns the path of the route within its object.

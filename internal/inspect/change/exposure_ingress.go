@@ -13,9 +13,15 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// tlsAnnotationPattern matches the annotations, as KEY=VALUE, that give an Ingress TLS without spec.tls.
+// tlsAnnotationPattern matches the annotations, as KEY=VALUE, that turn on TLS or name a certificate.
 var tlsAnnotationPattern = regexp.MustCompile(`/(router\.tls|force-ssl-redirect|ssl-passthrough)=true$|` +
-	`/router\.entrypoints=(websecure|https)$|/(certificate-arn|managed-certificates|pre-shared-cert|router\.tls\..+)=.`)
+	`/(certificate-arn|managed-certificates|pre-shared-cert|router\.tls\..+)=.`)
+
+// annotationEnablesTLS reports whether an annotation gives an Ingress TLS without spec.tls.
+func annotationEnablesTLS(key, value string) bool {
+	isSecureEntryPoint := strings.HasSuffix(key, "/router.entrypoints") && facts.IsSecureEntryPoint(value)
+	return isSecureEntryPoint || tlsAnnotationPattern.MatchString(key+"="+value)
+}
 
 // ingressHosts holds the settings of hosts, which apply to the paths of all their Ingresses.
 type ingressHosts struct {
@@ -47,14 +53,11 @@ func (h ingressHosts) hasCertificate(class, host string) bool {
 
 // addNginxServers records the settings that an Ingress gives its hosts.
 func (h ingressHosts) addNginxServers(ing *model.Ingress, protections *manifest.Protections) {
-	rewriteTarget := protections.NginxAnnotation(ingressRef(ing), "rewrite-target")
 	// ing.Passthrough also depends on a flag of the controller, which the files may not show.
 	wantsPassthrough := protections.NginxAnnotation(ingressRef(ing), "ssl-passthrough") == "true"
 	tls := ing.Policy().TLS
 	verifiesClients := tls.HasClientAuth() && tls.ClientAuth.Mode == model.ClientAuthRequired
-	needsRegex := func(path model.IngressPath) bool {
-		return ing.UseRegex || (rewriteTarget != "" && rewriteTarget != path.Path)
-	}
+	needsRegex := func(path model.IngressPath) bool { return ing.RequiresRegex(path.Path) }
 
 	for _, rule := range ing.Rules {
 		key := classHost{ing.Class, rule.Host}
@@ -122,7 +125,7 @@ func (l *exposureLister) describeIngressHost(ing *model.Ingress, host string, ho
 	hasTLS := hosts.hasCertificate(ing.Class, host) || hosts.hasCertificate(ing.Class, "*."+domain) ||
 		slices.ContainsFunc(ing.TLS, func(tls model.IngressTLS) bool { return len(tls.Hosts) == 0 })
 	for key, value := range l.Set.Annotations(e.object) {
-		hasTLS = hasTLS || (!controller.Ignores(key) && tlsAnnotationPattern.MatchString(key+"="+value))
+		hasTLS = hasTLS || (!controller.Ignores(key) && annotationEnablesTLS(key, value))
 	}
 	e.hasTLS = netpol.FromBool(hasTLS)
 

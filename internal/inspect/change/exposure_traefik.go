@@ -40,7 +40,7 @@ func atEntryPoints(e exposure, router *facts.TraefikRoute) (copies []exposure) {
 		e.entrance.port = name
 		e.servesPlainHTTP = netpol.No
 		switch {
-		case !router.TLS && name != facts.SecureEntryPoint && name != "https":
+		case !router.TLS && !facts.IsSecureEntryPoint(name):
 			// The entry point itself may redirect, which matters only if the same object has TLS at another one.
 			e.isRedirect = e.RedirectsToHTTPS
 			e.servesPlainHTTP = netpol.Yes

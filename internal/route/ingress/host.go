@@ -146,7 +146,7 @@ type ingressRule struct {
 // usesRegex reports whether this rule makes ingress-nginx treat all paths of the host as regular expressions.
 func (r ingressRule) usesRegex() bool {
 	return r.ingress.UseRegex || slices.ContainsFunc(r.Paths, func(p model.IngressPath) bool {
-		return requiresRegex(r.ingress, p.Path)
+		return r.ingress.RequiresRegex(p.Path)
 	})
 }
 

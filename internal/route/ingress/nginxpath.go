@@ -120,7 +120,7 @@ func (h *hostBuilder) assignLocations(rules []ingressRule) {
 func (h *hostBuilder) anyLocationRequiresRegex() bool {
 	for loc, owner := range h.locationOwners {
 		replaced := h.catchAllIngress != nil && loc == rootLocation
-		if !replaced && requiresRegex(owner, loc.path) {
+		if !replaced && owner.RequiresRegex(loc.path) {
 			return true
 		}
 	}
@@ -134,11 +134,6 @@ func compareNginxAge(a, b *model.Ingress) int {
 		return age
 	}
 	return strings.Compare(b.Name.String(), a.Name.String())
-}
-
-// requiresRegex reports whether use-regex or rewrite-target turns a path of an Ingress into a regular expression.
-func requiresRegex(ing *model.Ingress, path string) bool {
-	return ing.UseRegex || rewritesPath(ing.Policy().Rewrite, path)
 }
 
 // findCatchAll returns the Ingress whose default backend ingress-nginx uses for all hosts: the oldest one that has a
@@ -184,7 +179,7 @@ func (h *hostBuilder) adjustRegexPath(r *ruleBuilder, path model.IngressPath) bo
 		return false
 	}
 
-	needsSlash := !exact && !strings.HasSuffix(path.Path, "/") && !requiresRegex(r.ingress, path.Path)
+	needsSlash := !exact && !strings.HasSuffix(path.Path, "/") && !r.ingress.RequiresRegex(path.Path)
 	if needsSlash && h.tryEmulateNginx(r.ingress) {
 		r.setRegexPath(path.Path + "/")
 	}

@@ -163,7 +163,7 @@ func (r *ruleBuilder) build(host string) *table.Rule {
 	// rewrite-target applies to regex paths. It also applies to a default backend, which ingress-nginx treats as the path
 	// "/".
 	actsAsRoot := r.IsDefault && isFromNginx(r.ingress) && host != ""
-	if (r.Type == model.PathRegex || actsAsRoot) && rewritesPath(r.Policy.Rewrite, cmp.Or(r.OriginalPath, "/")) {
+	if (r.Type == model.PathRegex || actsAsRoot) && r.Policy.RewritesPath(cmp.Or(r.OriginalPath, "/")) {
 		rule.Rewrite = r.Policy.Rewrite
 	}
 
@@ -185,11 +185,4 @@ func (r *ruleBuilder) build(host string) *table.Rule {
 		rule.ProxyConfig = config
 	}
 	return &rule
-}
-
-// rewritesPath reports whether a rewrite-target applies to path. As in ingress-nginx, a target that is equal to the
-// path does not.
-func rewritesPath(target model.Template, path string) bool {
-	equalsPath := len(target) == 1 && target[0].Variable == "" && target[0].Literal == path
-	return len(target) > 0 && !equalsPath
 }
