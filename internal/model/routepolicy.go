@@ -95,7 +95,7 @@ type AccessControl struct {
 	Deny       []netip.Prefix // takes precedence over Allow
 	Basic      *BasicAuth
 	External   *ExternalAuth
-	SatisfyAny bool // passing any one of these checks is enough
+	SatisfyAny bool // passing any one of these checks is enough, but an External with a Filter must always pass
 }
 
 // Admits reports whether the client's address passes the allowlist and the denylist.

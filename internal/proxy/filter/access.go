@@ -21,16 +21,20 @@ func checkAccess(x *exchange) bool {
 	if access == nil {
 		return false
 	}
-	// The ExternalAuth filter of a Gateway API route follows Envoy's behavior instead of nginx's.
+	if denied := evaluateAccess(x, access); denied != nil {
+		return x.deny(denied, access)
+	}
+
+	// The ExternalAuth filter of a Gateway API route must pass in addition, even with SatisfyAny. It comes last, so that
+	// its server never sees a request that the other checks deny.
 	if x.rule.AuthPool != nil {
 		return checkAuthFilter(x, access.External.Filter)
 	}
+	return false
+}
 
-	denied := evaluateAccess(x, access)
-	if denied == nil {
-		return false
-	}
-
+// deny responds to a request that has failed access control. It always returns true.
+func (x *exchange) deny(denied *denial, access *model.AccessControl) bool {
 	hasSignInURL := access.External != nil && len(access.External.SignInURL) > 0
 	if denied.status == http.StatusUnauthorized && hasSignInURL {
 		x.recordCause(denied.cause)
@@ -66,7 +70,7 @@ func evaluateAccess(x *exchange, access *model.AccessControl) *denial {
 		}
 	}
 
-	if access.External == nil {
+	if access.External == nil || access.External.Filter != nil { // checkAccess runs the ExternalAuth filter
 		return denied
 	}
 	externalDenied := checkExternalAuth(x, access.External)

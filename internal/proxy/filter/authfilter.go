@@ -18,7 +18,12 @@ const maxDenialBodySize = 128 << 10
 func checkAuthFilter(x *exchange, filter *model.AuthFilter) (answered bool) {
 	// If the auth server is to see the body, read it into memory. The backend later gets the same bytes.
 	if filter.MaxBody > 0 && x.in.Body.Stream != nil {
-		body := x.newUpload(x.in.Body.Stream, x.chain.BodyReadTimeout, filter.MaxBody)
+		maxSize := filter.MaxBody
+		if x.policy.MaxBody > 0 { // no later filter checks the size of a body that is already in memory
+			maxSize = min(maxSize, x.policy.MaxBody)
+		}
+
+		body := x.newUpload(x.in.Body.Stream, x.chain.BodyReadTimeout, maxSize)
 		content, err := io.ReadAll(body)
 		x.bytesReceived = body.closeAndWait()
 		x.out.Body = message.BytesBody(content)

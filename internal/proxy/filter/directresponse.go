@@ -29,9 +29,9 @@ const statusNoResponse = 444
 
 // serveDirectResponse serves the redirect or static response of a rule that does not forward to a backend.
 func serveDirectResponse(x *exchange) bool {
-	// Check access now, although it normally comes later: a route's redirect is only for admitted clients.
+	// Run the checks now, although they normally come later: a route's redirect is only for admitted requests.
 	if x.policy.Redirect != nil {
-		if checkAccess(x) {
+		if enforceRateLimits(x) || checkAccess(x) || checkBodySize(x) {
 			return true
 		}
 		return x.applyRedirect(x.policy.Redirect)

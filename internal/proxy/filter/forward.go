@@ -69,6 +69,9 @@ func buildBackendHeader(x *exchange) bool {
 	var auth *model.ExternalAuth
 	if x.policy.Access != nil {
 		auth = x.policy.Access.External
+		if x.policy.Access.Basic != nil {
+			out.Header.Del("Authorization") // the backend gets the password only if the rule sets this header below
+		}
 	}
 	switch {
 	case x.gateway == nil:
@@ -136,9 +139,6 @@ func (x *exchange) applyIngressPolicy() {
 		x.out.Host = cmp.Or(x.expandTemplate(policy.Host), "backend")
 	}
 
-	if policy.Access != nil && policy.Access.Basic != nil {
-		x.out.Header.Del("Authorization") // the backend gets the password only if the rule sets this header below
-	}
 	for _, header := range policy.RequestHeaders {
 		x.setBackendHeader(header.Name, x.expandTemplate(header.Value))
 	}

@@ -29,6 +29,12 @@ func convertErrorToGRPC(x *exchange) {
 // grpcStatus maps an HTTP error status to the value of the Grpc-Status header.
 func grpcStatus(status int) string {
 	switch status {
+	case http.StatusUnauthorized:
+		return "16" // UNAUTHENTICATED
+	case http.StatusForbidden:
+		return "7" // PERMISSION_DENIED
+	case http.StatusTooManyRequests, http.StatusRequestEntityTooLarge:
+		return "8" // RESOURCE_EXHAUSTED
 	case http.StatusNotFound:
 		return "12" // UNIMPLEMENTED
 	case http.StatusRequestTimeout, http.StatusGatewayTimeout:
