@@ -95,9 +95,11 @@ type GatewayAPI struct {
 	// AttachedRoutes counts the accepted routes of each listener. It is stored separately, so that adding a route does
 	// not change the Gateway.
 	AttachedRoutes OrderedMap[ListenerRef, int]
-	// ConfigMaps is the set of ConfigMaps that minato must watch, because they hold CAs or parameters for its Gateway API
-	// objects.
+	// ConfigMaps is the set of ConfigMaps that minato must watch, because they hold CAs, parameters or protection for its
+	// Gateway API objects.
 	ConfigMaps OrderedMap[ObjectName, bool]
+	// PasswordSecrets is the set of Secrets that minato must watch, because routes use them for basic authentication.
+	PasswordSecrets OrderedMap[ObjectName, bool]
 	// ReportedStatuses holds the status that each object currently has in the API. It is stored separately, so that a
 	// status update does not make the object look changed.
 	ReportedStatuses OrderedMap[ObjectRef, *ReportedStatus]
@@ -111,6 +113,7 @@ func newGatewayAPI() GatewayAPI {
 		BackendTLSPolicies: NewOrderedMap[ObjectName, *BackendTLSPolicy](ObjectName.Compare),
 		AttachedRoutes:     NewOrderedMap[ListenerRef, int](ListenerRef.Compare),
 		ConfigMaps:         NewOrderedMap[ObjectName, bool](ObjectName.Compare),
+		PasswordSecrets:    NewOrderedMap[ObjectName, bool](ObjectName.Compare),
 		ReportedStatuses:   NewOrderedMap[ObjectRef, *ReportedStatus](ObjectRef.Compare),
 	}
 }
@@ -124,6 +127,7 @@ func (g *GatewayAPI) sameContent(other *GatewayAPI) bool {
 		g.BackendTLSPolicies.root == other.BackendTLSPolicies.root &&
 		g.AttachedRoutes.root == other.AttachedRoutes.root &&
 		g.ConfigMaps.root == other.ConfigMaps.root &&
+		g.PasswordSecrets.root == other.PasswordSecrets.root &&
 		g.ReportedStatuses.root == other.ReportedStatuses.root
 }
 

@@ -102,6 +102,10 @@ type RouteRule struct {
 	Auth     *RouteBackend // the server of the ExternalAuth filter; nil without that filter
 }
 
+// ReasonInvalidProtection is the reason of a route's ResolvedRefs condition if the ConfigMap that protects one of its
+// rules, or the Secret with the passwords, is missing or invalid.
+const ReasonInvalidProtection = "InvalidProtection"
+
 // AuthFilter holds the settings of the Gateway API's ExternalAuth filter.
 type AuthFilter struct {
 	PathPrefix        string   // prepended to the path that is sent to the auth server

@@ -70,6 +70,9 @@ func (r *Route) writeText(b *strings.Builder) {
 			fmt.Fprintf(b, "  rule %d fails: %s\n", i, rule.Problem)
 			continue
 		}
+		if name := rule.Policy.ProtectionConfigMap; name != "" {
+			fmt.Fprintf(b, "  rule %d protected by %s: %s\n", i, name, strings.Join(rule.Policy.Attributes(), " "))
+		}
 		for _, backend := range rule.Backends {
 			problem := PrefixIfNotEmpty("invalid: ", backend.Problem.OrZero().Text)
 			line := fmt.Sprintf("  rule %d -> %s:%d %s%s", i, backend.Service, backend.Port, backend.Upstream, problem)

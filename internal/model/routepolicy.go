@@ -20,6 +20,9 @@ type RoutePolicy struct {
 	Limits         *RateLimits
 	Access         *AccessControl // nil admits all requests
 	MaxBody        int64          // largest request body in bytes; 0 means no limit
+	// ProtectionConfigMap is the ConfigMap that the ExtensionRef filter of a route's rule names. Limits, MaxBody and
+	// Access, except for Access.External, come from it. It is in the route's namespace, and empty without such a filter.
+	ProtectionConfigMap string
 	// ResponseRate limits a response to this many bytes per second, after its first ResponseRateAfter bytes. 0 means no
 	// limit.
 	ResponseRate, ResponseRateAfter int
@@ -106,10 +109,19 @@ func (a *AccessControl) Admits(client netip.Addr) bool {
 // Exempts reports whether the client's address is exempt from the limits.
 func (l *RateLimits) Exempts(client netip.Addr) bool { return PrefixesContain(l.Except, client) }
 
+// Equal reports whether l and other set the same limits. Neither may be nil.
+func (l *RateLimits) Equal(other *RateLimits) bool {
+	if l == other {
+		return true
+	}
+	return l.PerSecond == other.PerSecond && l.PerMinute == other.PerMinute && l.Burst == other.Burst &&
+		l.Connections == other.Connections && slices.Equal(l.Except, other.Except)
+}
+
 // BasicAuth configures HTTP basic authentication.
 type BasicAuth struct {
 	Realm      string
-	Secret     string    // in the Ingress's namespace
+	Secret     string    // in the namespace of the Ingress or route
 	KeyPerUser bool      // the Secret has one key per user instead of one htpasswd file
 	Passwords  Passwords // read from the Secret
 }
@@ -117,15 +129,16 @@ type BasicAuth struct {
 // Passwords verifies user names and passwords. It keeps them in a closure, so that fmt and test diffs cannot print
 // them. The zero value rejects every user.
 type Passwords struct {
-	match func(user, password string) bool
+	// match is a pointer, so that copies are deeply equal. reflect.DeepEqual never finds two functions equal.
+	match *func(user, password string) bool
 }
 
 // HidePasswords wraps a function that checks a user name and a password.
-func HidePasswords(match func(user, password string) bool) Passwords { return Passwords{match: match} }
+func HidePasswords(match func(user, password string) bool) Passwords { return Passwords{match: &match} }
 
 // Match reports whether password is correct for user.
 func (p Passwords) Match(user, password string) bool {
-	return p.match != nil && p.match(user, password)
+	return p.match != nil && (*p.match)(user, password)
 }
 
 // ExternalAuth configures an authentication server that decides whether a request is admitted.

@@ -28,7 +28,8 @@ const (
 	fallbackCloseVIPs  = "its last good version stays in force, except at its load balancer addresses, which are closed"
 	fallbackClosePaths = "its paths answer 503"
 	fallbackCloseHosts = "its hosts answer 503"
-	fallbackCloseAuth  = "the Ingresses that use its passwords answer 503"
+	fallbackCloseAuth  = "the Ingresses that use its passwords answer 503, and the routes 500"
+	fallbackCloseRules = "its last good version stays in force, but the rules that it protects answer 500"
 	fallbackCloseClass = "the Ingresses that it may protect answer 503"
 )
 
@@ -70,6 +71,13 @@ func kindSpecificFallback(obj metav1.Object, last any, hasLast bool) (fallback a
 		}
 	case *PasswordSecret: // the old version could admit a user who has been removed
 		return MissingPasswordSecret(name, errQuarantined), fallbackCloseAuth
+	case *GatewayConfigMap:
+		if !hasLast {
+			return MissingCAConfigMap(name, errQuarantined), description
+		}
+		closed := *last // the old version could admit a client that the new one denies
+		closed.protection = nginx.Protection{Problem: errQuarantined.Error()}
+		return &closed, fallbackCloseRules
 	case *NginxConfigMap: // the old version could lack a new access restriction
 		global := nginx.ParseConfigMap(name, nil)
 		global.AccessControlKeys = []string{"all of them (the ConfigMap is set aside)"}

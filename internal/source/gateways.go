@@ -74,7 +74,8 @@ func (g GatewayObjects) markAllChanged() {
 	}
 }
 
-// GatewayConfigMap is a ConfigMap that a Gateway API object refers to, for CA certificates or for parameters.
+// GatewayConfigMap is a ConfigMap that a Gateway API object refers to, for CA certificates, parameters or the
+// protection of a route.
 type GatewayConfigMap struct {
 	Name        model.ObjectName
 	certsDER    [][]byte
@@ -82,21 +83,34 @@ type GatewayConfigMap struct {
 
 	data        map[string]string // the raw data, in case a parametersRef names the ConfigMap
 	dataProblem string            // why data is unusable; empty if it is usable
+
+	protection nginx.Protection // in case an ExtensionRef filter names the ConfigMap
 }
 
 // MissingCAConfigMap returns a placeholder for an unavailable ConfigMap. readErr says why minato cannot read the
 // ConfigMap, and is nil if the ConfigMap does not exist.
 func MissingCAConfigMap(name model.ObjectName, readErr error) *GatewayConfigMap {
 	reason := missingReason(readErr, reasonNoConfigMap)
-	return &GatewayConfigMap{Name: name, certProblem: reason, dataProblem: reason}
+	return &GatewayConfigMap{
+		Name:        name,
+		certProblem: reason,
+		dataProblem: reason,
+		protection:  nginx.Protection{Problem: reason},
+	}
 }
 
-// ConvertCAConfigMap converts a ConfigMap with CA certificates in its key ca.crt. It skips invalid certificates.
+// ConvertCAConfigMap converts a ConfigMap for all the uses of a GatewayConfigMap. It skips invalid certificates in the
+// key ca.crt.
 func ConvertCAConfigMap(configMap *corev1.ConfigMap) *GatewayConfigMap {
 	out := &GatewayConfigMap{
 		Name:        model.NameOf(configMap),
 		data:        configMap.Data,
 		dataProblem: binaryDataProblem(configMap),
+	}
+
+	out.protection = nginx.Protection{Problem: out.dataProblem}
+	if out.dataProblem == "" {
+		out.protection = nginx.ParseProtection(configMap.Namespace, configMap.Data)
 	}
 
 	caPEM := append([]byte(configMap.Data["ca.crt"]), configMap.BinaryData["ca.crt"]...)
@@ -128,6 +142,7 @@ func (j *joiner) invalidateGatewayRefs() {
 	}
 
 	invalidateAll(j.gateways, gateway.KindSecret, j.Secrets.changed)
+	invalidateAll(j.gateways, gateway.KindPasswordSecret, j.PasswordSecrets.changed)
 	invalidateAll(j.gateways, gateway.KindNamespace, j.Namespaces.changed)
 	invalidateAll(j.gateways, gateway.KindConfigMap, j.GatewayConfigMaps.takeChanges())
 }
@@ -165,16 +180,28 @@ func (j *joiner) commitGateways(out *model.GatewayAPI) {
 
 	j.gateways.Commit(j.gatewayLookups(), out)
 
-	// The initial sync is complete once every referenced ConfigMap has been loaded.
 	if !out.Synced {
-		out.Synced = true
-		for name := range out.ConfigMaps.All() {
-			if !j.GatewayConfigMaps.isLoaded(name) && !j.Restrictions.TakeOverAll {
-				out.Synced = false
-			}
-		}
+		out.Synced = j.Restrictions.TakeOverAll || j.gatewayRefsLoaded(out)
 	}
 }
+
+// gatewayRefsLoaded reports whether every ConfigMap and password Secret that api refers to has been loaded.
+func (j *joiner) gatewayRefsLoaded(api *model.GatewayAPI) bool {
+	for name := range api.ConfigMaps.All() {
+		if !j.GatewayConfigMaps.isLoaded(name) {
+			return false
+		}
+	}
+	for name := range api.PasswordSecrets.All() {
+		if !j.PasswordSecrets.isLoaded(name) {
+			return false
+		}
+	}
+	return true
+}
+
+// reasonNotLoaded is the problem of an object that a route has only just begun to refer to.
+const reasonNotLoaded = "minato has not read it yet"
 
 // gatewayLookups returns the functions with which package gateway looks up objects outside the Gateway API.
 func (j *joiner) gatewayLookups() gateway.Cluster {
@@ -201,6 +228,18 @@ func (j *joiner) gatewayLookups() gateway.Cluster {
 		Parameters: func(name model.ObjectName) (nginx.ParametersConfigMap, bool) {
 			configMap := cmp.Or(j.GatewayConfigMaps.byName[name], MissingCAConfigMap(name, nil))
 			return j.Restrictions.parameterMap(name, configMap.data, configMap.dataProblem), j.GatewayConfigMaps.isLoaded(name)
+		},
+		Protection: func(name model.ObjectName) nginx.Protection {
+			if !j.GatewayConfigMaps.isLoaded(name) {
+				return nginx.Protection{Problem: reasonNotLoaded}
+			}
+			return cmp.Or(j.GatewayConfigMaps.byName[name], MissingCAConfigMap(name, nil)).protection
+		},
+		Users: func(name model.ObjectName, keyPerUser bool) gateway.Users {
+			if !j.PasswordSecrets.isLoaded(name) {
+				return gateway.Users{Problem: reasonNotLoaded}
+			}
+			return j.lookupUsers(name, keyPerUser)
 		},
 		HasUDPStream: func(port uint16) bool {
 			return model.HasUDPStream(j.takenOverConfigs(), port)

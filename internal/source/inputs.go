@@ -225,7 +225,7 @@ func secretsOfType(namespace string, secretType corev1.SecretType) Query {
 }
 
 // ingressInputs returns the Inputs of the ingress controller. It lists only Secrets of type kubernetes.io/tls. Any
-// other Secret is read only if an Ingress or a setting refers to it.
+// other Secret is read only if an Ingress, a route or a setting refers to it.
 func ingressInputs(restrictions AdminRestrictions) []Input {
 	inputs := []Input{
 		{
@@ -252,7 +252,7 @@ func ingressInputs(restrictions AdminRestrictions) []Input {
 		},
 		{
 			Kind:        SecretKind,
-			DiffRefs:    diffIngressRefs(PasswordSecretRefs, nil),
+			DiffRefs:    diffPasswordSecretRefs,
 			OnForbidden: ForbiddenFailClosed,
 			Converter: newConverter(ConvertPasswordSecret, func(b *Batch) *Objects[*PasswordSecret] {
 				return &b.PasswordSecrets
@@ -351,7 +351,19 @@ func diffIngressRefs(
 
 // diffGatewayRefs is the Input.DiffRefs function for the ConfigMaps that Gateway API objects refer to.
 func diffGatewayRefs(last, next *model.Snapshot) (added, removed []model.ObjectName) {
-	next.GatewayAPI.ConfigMaps.Diff(last.GatewayAPI.ConfigMaps, func(name model.ObjectName, _, referenced bool) {
+	return diffNameSets(last.GatewayAPI.ConfigMaps, next.GatewayAPI.ConfigMaps)
+}
+
+// diffPasswordSecretRefs is the Input.DiffRefs function for the Secrets of basic authentication. Ingresses and routes
+// share one Input, so that a Secret is watched once, and kept until neither uses it.
+func diffPasswordSecretRefs(last, next *model.Snapshot) (added, removed []model.ObjectName) {
+	added, removed = diffIngressRefs(PasswordSecretRefs, nil)(last, next)
+	addedByRoutes, removedByRoutes := diffNameSets(last.GatewayAPI.PasswordSecrets, next.GatewayAPI.PasswordSecrets)
+	return append(added, addedByRoutes...), append(removed, removedByRoutes...)
+}
+
+func diffNameSets(last, next model.OrderedMap[model.ObjectName, bool]) (added, removed []model.ObjectName) {
+	next.Diff(last, func(name model.ObjectName, _, referenced bool) {
 		if referenced {
 			added = append(added, name)
 		} else {

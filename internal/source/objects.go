@@ -22,7 +22,7 @@ type Batch struct {
 	IngressClasses    Objects[*IngressClassObject]
 	Secrets           Objects[*SecretObject]       // all Secrets of type kubernetes.io/tls
 	NamedSecrets      Objects[*SecretObject]       // certificate Secrets of any type, requested by name
-	PasswordSecrets   Objects[*PasswordSecret]     // Secrets that Ingresses use for basic authentication
+	PasswordSecrets   Objects[*PasswordSecret]     // Secrets that Ingresses and routes use for basic authentication
 	IngressConfigMaps Objects[*IngressConfigMap]   // ConfigMaps that Ingresses and their classes refer to
 	PoolConfigs       Objects[*metallb.PoolConfig] // MetalLB's ConfigMap; at most one
 	AddressPools      Objects[*metallb.PoolObject]

@@ -13,29 +13,23 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"minato/internal/model"
+	"minato/internal/source/gateway"
 	"minato/internal/source/nginx"
 )
 
 // PasswordSecret is a Secret that holds the users for basic authentication. It is parsed in both supported formats,
-// because the Ingress chooses the format.
+// because the Ingress or route chooses the format.
 type PasswordSecret struct {
 	Name          model.ObjectName
-	htpasswdUsers userSet // from the htpasswd file in the key "auth"
-	usersFromKeys userSet // each key is a user name, and its value the password hash
+	htpasswdUsers gateway.Users // from the htpasswd file in the key "auth"
+	usersFromKeys gateway.Users // each key is a user name, and its value the password hash
 	checksum      [sha256.Size]byte
-}
-
-// userSet is the result of parsing a password Secret in one format. Its messages never contain any part of a password.
-type userSet struct {
-	passwords model.Passwords
-	problem   string // why the Secret is unusable, which makes the Ingress fail closed
-	warning   string // describes users who cannot log in
 }
 
 // MissingPasswordSecret returns a placeholder for an unavailable Secret. readErr says why minato cannot read the
 // Secret, and is nil if the Secret does not exist.
 func MissingPasswordSecret(name model.ObjectName, readErr error) *PasswordSecret {
-	noUsers := userSet{problem: missingReason(readErr, reasonNoSecret)}
+	noUsers := gateway.Users{Problem: missingReason(readErr, reasonNoSecret)}
 	return &PasswordSecret{Name: name, htpasswdUsers: noUsers, usersFromKeys: noUsers}
 }
 
@@ -66,25 +60,25 @@ func ConvertPasswordSecret(secret *corev1.Secret) *PasswordSecret {
 			return fmt.Sprintf("line %d", line.LineNumber)
 		})
 	} else {
-		out.htpasswdUsers.problem = `it has no key "auth"`
+		out.htpasswdUsers.Problem = `it has no key "auth"`
 	}
 	return out
 }
 
 // parseUsers parses an htpasswd file. describeLine names an invalid line for the warning, as in "line 3".
-func parseUsers(htpasswd []byte, describeLine func(nginx.InvalidLine) string) userSet {
+func parseUsers(htpasswd []byte, describeLine func(nginx.InvalidLine) string) gateway.Users {
 	users, invalid := nginx.ParseHtpasswd(string(htpasswd))
 	cache := &loginCache{verify: users.CheckPassword, salt: rand.Text()}
-	out := userSet{passwords: model.HidePasswords(cache.checkPassword)}
+	out := gateway.Users{Passwords: model.HidePasswords(cache.checkPassword)}
 
 	switch {
 	case len(invalid) > 0:
-		out.warning = fmt.Sprintf("%s lets nobody log in, because %s", describeLine(invalid[0]), invalid[0].Reason)
+		out.Warning = fmt.Sprintf("%s lets nobody log in, because %s", describeLine(invalid[0]), invalid[0].Reason)
 		if len(invalid) > 1 {
-			out.warning += fmt.Sprintf(" (and %d more)", len(invalid)-1)
+			out.Warning += fmt.Sprintf(" (and %d more)", len(invalid)-1)
 		}
 	case len(users) == 0:
-		out.warning = "it has no user, so nobody can log in"
+		out.Warning = "it has no user, so nobody can log in"
 	}
 	return out
 }
@@ -127,7 +121,16 @@ func (c *loginCache) checkPassword(user, password string) bool {
 }
 
 func (p *PasswordSecret) equal(other *PasswordSecret) bool {
-	return p.checksum == other.checksum && p.htpasswdUsers.problem == other.htpasswdUsers.problem
+	return p.checksum == other.checksum && p.htpasswdUsers.Problem == other.htpasswdUsers.Problem
+}
+
+// lookupUsers returns the users in a password Secret, in the format that keyPerUser selects.
+func (j *joiner) lookupUsers(name model.ObjectName, keyPerUser bool) gateway.Users {
+	secret := cmp.Or(j.PasswordSecrets.byName[name], MissingPasswordSecret(name, nil))
+	if keyPerUser {
+		return secret.usersFromKeys
+	}
+	return secret.htpasswdUsers
 }
 
 // resolveBasicAuthUsers resolves the users for the basic authentication of an Ingress. If their Secret is unusable, the
@@ -144,18 +147,14 @@ func (j *joiner) resolveBasicAuthUsers(ing *model.Ingress) {
 	ing.EditPolicy().Access = &access
 
 	name := model.ObjectName{Namespace: ing.Name.Namespace, Name: basic.Secret}
-	secret := cmp.Or(j.PasswordSecrets.byName[name], MissingPasswordSecret(name, nil))
-	users := secret.htpasswdUsers
-	if basic.KeyPerUser {
-		users = secret.usersFromKeys
-	}
-	basic.Passwords = users.passwords
+	users := j.lookupUsers(name, basic.KeyPerUser)
+	basic.Passwords = users.Passwords
 
-	if users.problem != "" && basic.Secret != "" { // a missing Secret name has been reported already
-		ing.FailClosed(fmt.Sprintf("basic authentication with Secret %s (%s)", basic.Secret, users.problem))
+	if users.Problem != "" && basic.Secret != "" { // a missing Secret name has been reported already
+		ing.FailClosed(fmt.Sprintf("basic authentication with Secret %s (%s)", basic.Secret, users.Problem))
 	}
-	if users.warning != "" {
-		ing.Findings.Add(model.SecretUnusable.Findingf("Secret %s: %s", basic.Secret, users.warning))
+	if users.Warning != "" {
+		ing.Findings.Add(model.SecretUnusable.Findingf("Secret %s: %s", basic.Secret, users.Warning))
 	}
 }
 

@@ -160,9 +160,7 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 // Forget drops the metrics and rate limit state of a deleted Ingress or route.
 func (c *Chain) Forget(source model.ObjectRef) {
 	c.Metrics.Forget(source)
-	if source.Kind == record.KindIngress {
-		c.limiters.forget(source.ObjectName)
-	}
+	c.limiters.forget(source)
 }
 
 // Close waits for all mirrored requests to finish.

@@ -2,6 +2,7 @@ package filter
 
 import (
 	"cmp"
+	"maps"
 	"net/http"
 	"net/netip"
 	"sync"
@@ -16,47 +17,58 @@ func enforceRateLimits(x *exchange) bool {
 		return false
 	}
 
-	ingress := x.rule.Source.ObjectName
+	key := limiterKey{source: x.rule.Source, configMap: x.policy.ProtectionConfigMap}
 	var ok bool
-	x.releaseRateLimit, ok = x.chain.limiters.acquire(ingress, x.policy.Limits, x.clientAddr, x.startTime)
+	x.releaseRateLimit, ok = x.chain.limiters.acquire(key, x.policy.Limits, x.clientAddr, x.startTime)
 	if ok {
 		return false
 	}
 
-	// An ingress-nginx class can configure a separate status for each kind of limit.
+	// An Ingress responds as ingress-nginx does, whose classes can configure a separate status for each kind of limit.
 	status := http.StatusServiceUnavailable
-	if x.nginxClass != nil {
-		if x.chain.limiters.isAtConnLimit(ingress, x.clientAddr) {
-			status = cmp.Or(x.nginxClass.ConnLimitStatus, status)
-		} else {
-			status = cmp.Or(x.nginxClass.RateLimitStatus, status)
-		}
+	switch {
+	case x.gateway != nil:
+		status = http.StatusTooManyRequests
+	case x.nginxClass == nil:
+	case x.chain.limiters.isAtConnLimit(key, x.clientAddr):
+		status = cmp.Or(x.nginxClass.ConnLimitStatus, status)
+	default:
+		status = cmp.Or(x.nginxClass.RateLimitStatus, status)
 	}
 	return x.reject(model.CauseLimited, status, "This client has sent too many requests.")
 }
 
-// rateLimiterTable holds the rate limit state of each Ingress. Entries that are unused for limiterIdleTTL may be
-// dropped.
-type rateLimiterTable struct {
-	mu        sync.Mutex
-	byIngress map[model.IngressName]*ingressLimiter
+// limiterKey identifies the requests that are counted together: those of an Ingress, or those of the rules of one route
+// that name the same ConfigMap.
+type limiterKey struct {
+	source    model.ObjectRef
+	configMap string // empty for an Ingress
 }
 
-// ingressLimiter tracks the request rate and the concurrent requests of each client of one Ingress.
-type ingressLimiter struct {
+// rateLimiterTable holds the rate limit state of each limiterKey. Entries that are unused for limiterIdleTTL may be
+// dropped.
+type rateLimiterTable struct {
+	mu       sync.Mutex
+	bySource map[model.ObjectRef]limitersByConfigMap // two levels, so that forget needs no search
+}
+
+type limitersByConfigMap map[string]*clientLimiter
+
+// clientLimiter tracks the request rate and the concurrent requests of each client, for one limiterKey.
+type clientLimiter struct {
 	limits               *model.RateLimits
 	perSecond, perMinute rateLimiter
 	inFlight             map[netip.Addr]int
 	lastUsedAt           time.Time
 }
 
-// limiterIdleTTL is how long the state of an idle Ingress is kept. Per-minute limits need at least several minutes.
+// limiterIdleTTL is how long the state of an idle limiter is kept. Per-minute limits need at least several minutes.
 const limiterIdleTTL = time.Hour
 
 // acquire counts a request against the client's limits, and returns false if it exceeds one of them. On success, the
 // caller must call release when the request ends.
 func (s *rateLimiterTable) acquire(
-	ingress model.IngressName, limits *model.RateLimits, client netip.Addr, now time.Time,
+	key limiterKey, limits *model.RateLimits, client netip.Addr, now time.Time,
 ) (release func(), ok bool) {
 	if limits.Exempts(client) {
 		return func() {}, true
@@ -66,11 +78,13 @@ func (s *rateLimiterTable) acquire(
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// Start with fresh counters if this is the first request, or if the limits of the Ingress have changed.
-	limiter := s.byIngress[ingress]
-	if limiter == nil || limiter.limits != limits {
-		limiter = s.resetLimiterLocked(ingress, limits, now)
+	// Start with fresh counters if this is the first request, or if the limits have changed. Any other change of
+	// the Ingress or ConfigMap keeps the counters.
+	limiter := s.bySource[key.source][key.configMap]
+	if limiter == nil || !limiter.limits.Equal(limits) {
+		limiter = s.resetLimiterLocked(key, limits, now)
 	}
+	limiter.limits = limits // next time, comparing the pointers is enough
 	limiter.lastUsedAt = now
 
 	if limits.Connections > 0 && limiter.inFlight[client] >= limits.Connections {
@@ -105,45 +119,52 @@ func clientKey(addr netip.Addr) netip.Addr {
 	return network.Addr()
 }
 
-// isAtConnLimit reports whether a client has reached the limit of concurrent requests to an Ingress.
-func (s *rateLimiterTable) isAtConnLimit(ingress model.IngressName, client netip.Addr) bool {
+// isAtConnLimit reports whether a client has reached the limit of concurrent requests.
+func (s *rateLimiterTable) isAtConnLimit(key limiterKey, client netip.Addr) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	limiter := s.byIngress[ingress]
+	limiter := s.bySource[key.source][key.configMap]
 	if limiter == nil || limiter.limits.Connections <= 0 {
 		return false
 	}
 	return limiter.inFlight[clientKey(client)] >= limiter.limits.Connections
 }
 
-// resetLimiterLocked installs a new limiter for an Ingress, and drops the idle ones. The caller must hold s.mu.
+// resetLimiterLocked installs a new limiter for a key, and drops the idle ones. The caller must hold s.mu.
 func (s *rateLimiterTable) resetLimiterLocked(
-	ingress model.IngressName, limits *model.RateLimits, now time.Time,
-) *ingressLimiter {
-	for name, limiter := range s.byIngress {
-		if now.Sub(limiter.lastUsedAt) > limiterIdleTTL {
-			delete(s.byIngress, name)
+	key limiterKey, limits *model.RateLimits, now time.Time,
+) *clientLimiter {
+	isIdle := func(_ string, limiter *clientLimiter) bool { return now.Sub(limiter.lastUsedAt) > limiterIdleTTL }
+	for source, limiters := range s.bySource {
+		maps.DeleteFunc(limiters, isIdle)
+		if len(limiters) == 0 {
+			delete(s.bySource, source)
 		}
 	}
 
-	if s.byIngress == nil {
-		s.byIngress = map[model.IngressName]*ingressLimiter{}
+	if s.bySource == nil {
+		s.bySource = map[model.ObjectRef]limitersByConfigMap{}
 	}
-	s.byIngress[ingress] = &ingressLimiter{
+	if s.bySource[key.source] == nil {
+		s.bySource[key.source] = limitersByConfigMap{}
+	}
+
+	limiter := &clientLimiter{
 		limits:    limits,
 		perSecond: newRateLimiter(limits.PerSecond, limits.Burst, time.Second),
 		perMinute: newRateLimiter(limits.PerMinute, limits.Burst, time.Minute),
 		inFlight:  map[netip.Addr]int{},
 	}
-	return s.byIngress[ingress]
+	s.bySource[key.source][key.configMap] = limiter
+	return limiter
 }
 
-// forget drops the limiter of a deleted Ingress.
-func (s *rateLimiterTable) forget(ingress model.IngressName) {
+// forget drops the limiters of a deleted Ingress or route.
+func (s *rateLimiterTable) forget(source model.ObjectRef) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.byIngress, ingress)
+	delete(s.bySource, source)
 }
 
 // maxTrackedClients bounds the memory of a rateLimiter. When its dueAt map reaches this size, the map becomes

@@ -11,7 +11,7 @@ import (
 
 func TestLimits(t *testing.T) {
 	a, b := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
-	name, now := model.IngressName{Name: "i"}, time.Unix(1000, 0)
+	name, now := limiterKey{configMap: "c"}, time.Unix(1000, 0)
 	var l rateLimiterTable
 	limits := &model.RateLimits{PerSecond: 2, Burst: 2, Except: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}
 	passed := func(limits *model.RateLimits, client netip.Addr, n int) (all int) {
@@ -45,14 +45,20 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-func TestADeletedIngressLosesItsLimiter(t *testing.T) {
-	c := &Chain{Config: Config{Metrics: record.NewMetrics(nil)}}
-	gone, stays := model.IngressName{Name: "gone"}, model.IngressName{Name: "stays"}
-	for _, name := range []model.IngressName{gone, stays} {
-		c.limiters.acquire(name, &model.RateLimits{Connections: 5}, netip.IPv6Loopback(), time.Unix(1000, 0))
-	}
-	c.Forget(model.ObjectRef{Kind: record.KindIngress, ObjectName: gone})
-	if c.limiters.byIngress[gone] != nil || c.limiters.byIngress[stays] == nil {
-		t.Errorf("the limiters are %v", c.limiters.byIngress)
+func TestADeletedIngressOrRouteLosesItsLimiters(t *testing.T) {
+	name := model.ObjectName{Name: "same"}
+	ingress := model.ObjectRef{Kind: record.KindIngress, ObjectName: name}
+	route := model.ObjectRef{Kind: model.KindHTTPRoute, ObjectName: name}
+
+	for gone, stays := range map[model.ObjectRef]model.ObjectRef{ingress: route, route: ingress} {
+		c := &Chain{Config: Config{Metrics: record.NewMetrics(nil)}}
+		for _, key := range []limiterKey{{source: ingress}, {route, "a"}, {route, "b"}} {
+			c.limiters.acquire(key, &model.RateLimits{Connections: 5}, netip.IPv6Loopback(), time.Unix(1000, 0))
+		}
+
+		c.Forget(gone)
+		if c.limiters.bySource[gone] != nil || c.limiters.bySource[stays] == nil {
+			t.Errorf("without %s, the limiters are %v", gone, c.limiters.bySource)
+		}
 	}
 }

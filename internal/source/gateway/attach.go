@@ -72,6 +72,7 @@ func (j *resolveJob) resolveRoute() (*model.Route, []model.ObjectRef) {
 	// Clip the slice, so that the resolver's appends cannot modify the findings stored with the route.
 	resolver.unresolvedRefs = slices.Clip(routeFindings.unresolvedRefs)
 	route.Rules = resolver.resolveRules(route.Rules)
+	routeFindings.ignoredSettings = slices.Concat(routeFindings.ignoredSettings, resolver.ignoredSettings)
 	j.failRestrictedRules(route.Rules, &routeFindings)
 	if reflect.DeepEqual(route.Rules, j.route.rules) {
 		route.Rules = j.route.rules // keep only one copy in memory

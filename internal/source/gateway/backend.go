@@ -15,6 +15,7 @@ type backendResolver struct {
 	*resolveJob
 	proxyDialsBackends bool              // false for TCP, UDP and TLS passthrough, which ignore BackendTLSPolicies
 	unresolvedRefs     problems          // reported in the route's ResolvedRefs condition
+	ignoredSettings    []string          // reported in the route's Accepted condition
 	dependencyGroups   []model.ObjectRef // groups that the route must be added to in the Graph
 }
 
@@ -36,6 +37,9 @@ func (b *backendResolver) resolveRules(rules []model.RouteRule) []model.RouteRul
 			b.resolveBackend(&rule.Backends[k], rule.Policy.Upstream)
 		}
 
+		if rule.Policy.ProtectionConfigMap != "" {
+			b.resolveProtection(i, rule)
+		}
 		if rule.Auth != nil {
 			rule.Auth = new(*rule.Auth)
 			b.resolveBackend(rule.Auth, model.Upstream{})

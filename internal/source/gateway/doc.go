@@ -18,6 +18,7 @@
 //	port.go       computes the ports of a Gateway
 //	attach.go     attaches a route to its parents
 //	backend.go    resolves the backends of a route
+//	extension.go  resolves the ConfigMap with which an ExtensionRef filter protects a rule
 //	policy.go     resolves BackendTLSPolicies
 //	protection.go fails closed on access restrictions that minato cannot enforce (thirdparty.go, annotation.go)
 package gateway

@@ -37,8 +37,7 @@ func (r *ruleReader) readFilters(api []v1.HTTPRouteFilter, policy *model.RoutePo
 		case f.Type == v1.HTTPRouteFilterRequestMirror && f.RequestMirror != nil:
 			mirrors = append(mirrors, r.readMirror(f.RequestMirror))
 		case f.Type == v1.HTTPRouteFilterExtensionRef && f.ExtensionRef != nil:
-			kind := qualifiedKind(string(f.ExtensionRef.Group), string(f.ExtensionRef.Kind))
-			r.failRule(problemf(v1.RouteReasonInvalidKind, "minato does not have the filter %s %s", kind, f.ExtensionRef.Name))
+			r.readExtensionRef(f.ExtensionRef, policy)
 		case seen[f.Type]: // only RequestMirror and ExtensionRef may appear twice
 			r.failRule(problemf(v1.RouteReasonIncompatibleFilters, "the filter %s appears twice", f.Type))
 		case f.Type == v1.HTTPRouteFilterRequestHeaderModifier && f.RequestHeaderModifier != nil:

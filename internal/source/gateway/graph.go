@@ -22,6 +22,9 @@ const (
 	KindConfigMap   = "ConfigMap"
 	KindNamespace   = "Namespace"
 	KindUDPServices = "Streams" // the udp-services entries as a whole; use an ObjectRef without a name
+
+	// KindPasswordSecret is a Secret for basic authentication. Unlike a certificate, it is watched only while it is used.
+	KindPasswordSecret = "PasswordSecret"
 )
 
 // Cluster lets a Graph look up objects outside the Gateway API, and selects the GatewayClasses to serve.
@@ -35,6 +38,10 @@ type Cluster struct {
 	NamespaceLabels  func(namespace string) map[string]string
 	// Parameters returns the ConfigMap of a parametersRef. loaded is false while it is still being fetched.
 	Parameters func(configMap model.ObjectName) (_ nginx.ParametersConfigMap, loaded bool)
+	// Protection returns the settings in the ConfigMap of an ExtensionRef filter.
+	Protection func(configMap model.ObjectName) nginx.Protection
+	// Users returns the users in a Secret for basic authentication; see model.BasicAuth.KeyPerUser.
+	Users func(secret model.ObjectName, keyPerUser bool) Users
 	// HasUDPStream reports whether an entry of the udp-services ConfigMap occupies this UDP port on the proxy pods.
 	HasUDPStream func(udpPort uint16) bool
 
@@ -54,9 +61,9 @@ type Graph struct {
 	unreadableKinds []string // third-party policy kinds that RBAC does not let minato read
 	interned        internedRouteValues
 
-	changedStatuses   map[model.ObjectRef]*model.ReportedStatus // since the last Commit; nil means deleted
-	changedConfigMaps map[model.ObjectName]struct{}             // ConfigMaps whose dependents have changed
-	panics            map[*vertex]*guard.PanicError
+	changedStatuses map[model.ObjectRef]*model.ReportedStatus // since the last Commit; nil means deleted
+	changedWatches  map[model.ObjectRef]struct{}              // ConfigMaps and password Secrets whose dependents have changed
+	panics          map[*vertex]*guard.PanicError
 }
 
 // vertex is an object in the Graph, together with the results of resolving it.
@@ -104,12 +111,12 @@ const (
 // NewGraph returns a Graph without objects.
 func NewGraph() *Graph {
 	return &Graph{
-		objects:           map[model.ObjectRef]*vertex{},
-		dependents:        multimap[model.ObjectRef, *vertex]{},
-		groupMembers:      multimap[model.ObjectRef, *vertex]{},
-		changedStatuses:   map[model.ObjectRef]*model.ReportedStatus{},
-		changedConfigMaps: map[model.ObjectName]struct{}{},
-		panics:            map[*vertex]*guard.PanicError{},
+		objects:         map[model.ObjectRef]*vertex{},
+		dependents:      multimap[model.ObjectRef, *vertex]{},
+		groupMembers:    multimap[model.ObjectRef, *vertex]{},
+		changedStatuses: map[model.ObjectRef]*model.ReportedStatus{},
+		changedWatches:  map[model.ObjectRef]struct{}{},
+		panics:          map[*vertex]*guard.PanicError{},
 	}
 }
 
@@ -280,19 +287,24 @@ func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 		out.ReportedStatuses, _ = putIfChanged(out.ReportedStatuses, ref, status)
 	}
 
-	// Update the set of ConfigMaps that at least one object still depends on.
-	for name := range g.changedConfigMaps {
-		if len(g.dependents[model.ObjectRef{Kind: KindConfigMap, ObjectName: name}]) > 0 {
-			out.ConfigMaps = out.ConfigMaps.Set(name, true)
+	// Update the sets of ConfigMaps and password Secrets that at least one object still depends on.
+	for ref := range g.changedWatches {
+		watched := &out.ConfigMaps
+		if ref.Kind == KindPasswordSecret {
+			watched = &out.PasswordSecrets
+		}
+
+		if len(g.dependents[ref]) > 0 {
+			*watched = watched.Set(ref.ObjectName, true)
 		} else {
-			out.ConfigMaps = out.ConfigMaps.Delete(name)
+			*watched = watched.Delete(ref.ObjectName)
 		}
 	}
 
 	// Replace the maps instead of clearing them, because Go maps never shrink.
-	if len(g.changedStatuses)+len(g.changedConfigMaps) > 0 {
+	if len(g.changedStatuses)+len(g.changedWatches) > 0 {
 		g.changedStatuses = map[model.ObjectRef]*model.ReportedStatus{}
-		g.changedConfigMaps = map[model.ObjectName]struct{}{}
+		g.changedWatches = map[model.ObjectRef]struct{}{}
 	}
 }
 
@@ -302,7 +314,7 @@ func (g *Graph) resolveObject(j *resolveJob) {
 	v := j.vertex
 	for _, ref := range v.dependencies {
 		g.dependents.remove(ref, v)
-		j.markConfigMapUsageChanged(ref)
+		j.markUsageChanged(ref)
 	}
 	v.dependencies = nil
 	delete(g.panics, v)
@@ -393,14 +405,15 @@ func (j *resolveJob) run(exists bool) {
 func (j *resolveJob) dependOn(ref model.ObjectRef) {
 	if j.graph.dependents.add(ref, j.vertex) {
 		j.dependencies = append(j.dependencies, ref)
-		j.markConfigMapUsageChanged(ref)
+		j.markUsageChanged(ref)
 	}
 }
 
-// markConfigMapUsageChanged makes the next Commit check whether a ConfigMap is still in use. It ignores other kinds.
-func (j *resolveJob) markConfigMapUsageChanged(ref model.ObjectRef) {
-	if ref.Kind == KindConfigMap {
-		j.graph.changedConfigMaps[ref.ObjectName] = struct{}{}
+// markUsageChanged makes the next Commit check whether a ConfigMap or password Secret is still in use. It ignores other
+// kinds.
+func (j *resolveJob) markUsageChanged(ref model.ObjectRef) {
+	if ref.Kind == KindConfigMap || ref.Kind == KindPasswordSecret {
+		j.graph.changedWatches[ref] = struct{}{}
 	}
 }
 

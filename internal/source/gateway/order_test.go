@@ -26,6 +26,9 @@ func versions(t *testing.T) (all [][]string) {
 		{secret(t, "cert"), secret(t, "cert")}, {authority(t, "ca"), authority(t, "ca")},
 		{service("web", "{name: w, port: 80}"), service("web", "{name: x, port: 80, appProtocol: h2c}")},
 		{service("other/web", "{port: 80}")},
+		{protection("p", basicAuth), protection("p", "limit-rps: '1'"), protection("p", "unknown: key")},
+		{passwords("users", "a:{PLAIN}b"), core("Secret", "users", "data: {}")},
+		{strings.Replace(protectedRoute("HTTPRoute", "p", extension("p")), "edge", "one", 1)},
 		{grant("other/g", "HTTPRoute", "default", "kind: Service"), grant("other/g", "TCPRoute", "default", "kind: Service")},
 		{"{apiVersion: v1, kind: Namespace, metadata: {name: default, labels: {open: 'yes'}}}"},
 	}
@@ -102,6 +105,9 @@ func TestTheResultDoesNotDependOnTheOrderOfChanges(t *testing.T) {
 			}
 			if got.GatewayAPI.ConfigMaps.Len() != want.GatewayAPI.ConfigMaps.Len() {
 				t.Fatalf("seed %d, step %d: other ConfigMaps are watched than after a start", seed, step)
+			}
+			if got.GatewayAPI.PasswordSecrets.Len() != want.GatewayAPI.PasswordSecrets.Len() {
+				t.Fatalf("seed %d, step %d: other Secrets are watched than after a start", seed, step)
 			}
 			if strings.Contains(planText(plan), "Route") {
 				served++

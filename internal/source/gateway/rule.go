@@ -25,7 +25,7 @@ type routeSpec struct {
 // findings lists the parts of a route that minato cannot apply.
 type findings struct {
 	droppedRules    problems // one for each rule that cannot be applied
-	unresolvedRefs  problems // ExtensionRef filters, which minato does not support
+	unresolvedRefs  problems // ExtensionRef filters of kinds that minato does not have
 	ignoredSettings []string // settings that are safe to ignore
 	// widenedMatches holds a broader, valid form of each invalid match, by rule index; see widenMatch. These matches are
 	// used only if the rule must reject its requests.
@@ -267,6 +267,10 @@ func (r *ruleReader) readBackend(api v1.BackendRef, filters []v1.HTTPRouteFilter
 	}
 	if backend.Policy.Access != nil {
 		r.failUnsupported("ExternalAuth is not supported in a backendRef; move it to the filters of the rule")
+	}
+	if name := backend.Policy.ProtectionConfigMap; name != "" {
+		r.failUnsupported("the filter ConfigMap %s is not supported in a backendRef; move it to the filters of the rule",
+			name)
 	}
 	return backend
 }

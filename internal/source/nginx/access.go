@@ -69,14 +69,16 @@ func (r *reader) readCORS() {
 	}
 }
 
-func (r *reader) readRateLimits() {
-	const (
-		maxLimit = 1_000_000
-		kilobyte = 1 << 10
-	)
+// maxLimit is the largest value of a limit-* annotation.
+const maxLimit = 1_000_000
+
+func (r *reader) readResponseRate() {
+	const kilobyte = 1 << 10
 	r.Policy.ResponseRate = r.getInt("limit-rate", maxLimit, 0) * kilobyte
 	r.Policy.ResponseRateAfter = r.getInt("limit-rate-after", maxLimit, 0) * kilobyte
+}
 
+func (r *reader) readRateLimits() {
 	limits := &model.RateLimits{
 		Burst:       r.getInt("limit-burst-multiplier", maxLimit, defaultBurstMultiplier),
 		PerSecond:   r.getInt("limit-rps", maxLimit, 0),
@@ -101,14 +103,23 @@ func (r *reader) readRateLimits() {
 // readAccessControl reads the source ranges and the authentication settings. If one of them is invalid, the Ingress
 // fails closed.
 func (r *reader) readAccessControl() {
-	allowlistName := r.chooseAnnotationName("allowlist-source-range", "whitelist-source-range")
-	access := model.AccessControl{
-		Allow:    r.readSourceRanges(allowlistName),
-		Deny:     r.readSourceRanges("denylist-source-range"),
-		Basic:    r.readBasicAuth(),
-		External: r.readExternalAuth(),
-	}
+	access := r.readRangesAndBasicAuth()
+	access.External = r.readExternalAuth()
+	r.setAccess(access)
+}
 
+// readRangesAndBasicAuth reads the checks that need no authentication server.
+func (r *reader) readRangesAndBasicAuth() model.AccessControl {
+	allowlistName := r.chooseAnnotationName("allowlist-source-range", "whitelist-source-range")
+	return model.AccessControl{
+		Allow: r.readSourceRanges(allowlistName),
+		Deny:  r.readSourceRanges("denylist-source-range"),
+		Basic: r.readBasicAuth(),
+	}
+}
+
+// setAccess reads how the checks in access combine, and stores them in the policy if there are any.
+func (r *reader) setAccess(access model.AccessControl) {
 	// ingress-nginx does not trim newlines from this value, and treats everything except "any" as "all".
 	satisfy := strings.Trim(r.getRaw("satisfy"), " \t\r")
 	switch satisfy {

@@ -8,7 +8,7 @@ func (r *reader) readBodyOptions() {
 		bufferingOptions = []string{"on", "off"}
 		defaultMaxBody = 1 << 20
 	}
-	r.Policy.MaxBody = r.getSize("proxy-body-size", defaultMaxBody)
+	r.readMaxBody(defaultMaxBody)
 
 	// Responses are always streamed, so these annotations are only validated.
 	for _, name := range []string{"proxy-buffer-size", "proxy-busy-buffers-size", "proxy-max-temp-file-size"} {
@@ -31,4 +31,9 @@ func (r *reader) readBodyOptions() {
 
 	r.readResponseRewrites()
 	r.readRedirectOptions()
+}
+
+// readMaxBody reads the size limit for request bodies. fallback replaces an invalid value.
+func (r *reader) readMaxBody(fallback int64) {
+	r.Policy.MaxBody = r.getSize("proxy-body-size", fallback)
 }

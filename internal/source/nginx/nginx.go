@@ -15,6 +15,7 @@
 //	snippet.go    snippets: their blocks (compile.go), steps (steps.go) and settings (directives.go)
 //	configmap.go  the ConfigMap of ingress-nginx, which applies to all Ingresses of a class
 //	parameters.go the ConfigMap keys that also work as parameters of minato's own classes and Gateways
+//	protection.go the annotations that also protect a Gateway API route, as the keys of a ConfigMap
 //	restrict.go   the ConfigMap keys that restrict annotations
 //	validation.go the values that ingress-nginx rejects
 //	template.go   strings with nginx variables
@@ -70,6 +71,7 @@ func ParseAnnotations(class *GlobalConfig, namespace string, annotations map[str
 	r.readAffinity()
 	r.readCanary()
 	r.readCORS()
+	r.readResponseRate()
 	r.readRateLimits()
 	r.readAccessControl()
 	r.Policy.SkipAccessLog = !r.getBoolOr("enable-access-log", true)
