@@ -110,9 +110,12 @@ rules:
   - oidcpolicies.extensions.kuadrant.io
   - securitypolicies.gateway.envoyproxy.io
   - clienttrafficpolicies.gateway.envoyproxy.io
+  - backendtrafficpolicies.gateway.envoyproxy.io
   - trafficpolicies.gateway.kgateway.dev
   - listenerpolicies.gateway.kgateway.dev
   - snippetspolicies.gateway.nginx.org
+  - clientsettingspolicies.gateway.nginx.org
+  - ratelimitpolicies.gateway.nginx.org
   - routeoptions.gateway.solo.io
   - virtualhostoptions.gateway.solo.io
   - authpolicies.kuadrant.io
@@ -126,9 +129,9 @@ rules:
 - {apiGroups: [agentgateway.dev], resources: [agentgatewaypolicies], verbs: [list, watch]}
 - {apiGroups: [application-networking.k8s.aws], resources: [iamauthpolicies], verbs: [list, watch]}
 - {apiGroups: [extensions.kuadrant.io], resources: [oidcpolicies], verbs: [list, watch]}
-- {apiGroups: [gateway.envoyproxy.io], resources: [securitypolicies, clienttrafficpolicies], verbs: [list, watch]}
+- {apiGroups: [gateway.envoyproxy.io], resources: [securitypolicies, clienttrafficpolicies, backendtrafficpolicies], verbs: [list, watch]}
 - {apiGroups: [gateway.kgateway.dev], resources: [trafficpolicies, listenerpolicies], verbs: [list, watch]}
-- {apiGroups: [gateway.nginx.org], resources: [snippetspolicies], verbs: [list, watch]}
+- {apiGroups: [gateway.nginx.org], resources: [snippetspolicies, clientsettingspolicies, ratelimitpolicies], verbs: [list, watch]}
 - {apiGroups: [gateway.solo.io], resources: [routeoptions, virtualhostoptions], verbs: [list, watch]}
 - {apiGroups: [kuadrant.io], resources: [authpolicies], verbs: [list, watch]}
 - {apiGroups: [microgateway.airlock.com], resources: [accesscontrolpolicies], verbs: [list, watch]}

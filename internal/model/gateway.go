@@ -55,17 +55,26 @@ func (r ObjectRef) Compare(other ObjectRef) int {
 
 // ObjectMeta holds the metadata that all Gateway API objects have.
 type ObjectMeta struct {
-	Ref                ObjectRef
-	UID                string
-	Created            time.Time
-	Generation         int64
-	IgnoredAnnotations *IgnoredAnnotations // nil if there are none
+	Ref        ObjectRef
+	UID        string
+	Created    time.Time
+	Generation int64
+	Ignored    *IgnoredSettings // nil if there are none
 }
 
-// IgnoredAnnotations holds the findings about an object's minato.io annotations that are invalid and thus ignored.
-type IgnoredAnnotations struct {
-	Metadata       Findings
+// IgnoredSettings holds the findings about the settings for an object that have no effect.
+type IgnoredSettings struct {
+	Metadata       Findings // about invalid minato.io annotations
 	Infrastructure Findings // about the annotations in a Gateway's spec.infrastructure
+	Limits         Findings // about the policies of other implementations that limit rates or sizes
+}
+
+// IgnoredLimits returns the findings about the policies that would limit the object's rates or sizes.
+func (o *ObjectMeta) IgnoredLimits() Findings {
+	if o.Ignored == nil {
+		return nil
+	}
+	return o.Ignored.Limits
 }
 
 // CompareAge orders objects by the Gateway API's rule for conflicts: oldest first, then by "namespace/name".

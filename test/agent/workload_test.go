@@ -320,7 +320,8 @@ func TestIngressPods(t *testing.T) {
 		"httproutes", "grpcroutes", "tlsroutes", "tcproutes", "udproutes", "referencegrants", "backendtlspolicies",
 		"securitypolicies", "clienttrafficpolicies", "trafficpolicies", "agentgatewaypolicies", "authorizationpolicies",
 		"requestauthentications", "authpolicies", "gcpbackendpolicies", "routeoptions", "accesscontrolpolicies",
-		"iamauthpolicies", "listenerpolicies", "oidcpolicies", "gcpauthzpolicies", "virtualhostoptions", "snippetspolicies")
+		"iamauthpolicies", "listenerpolicies", "oidcpolicies", "gcpauthzpolicies", "virtualhostoptions", "snippetspolicies",
+		"backendtrafficpolicies", "clientsettingspolicies", "ratelimitpolicies")
 	old.awaitStatus("10249/metrics", http.StatusOK)
 
 	keepPosting := func(c *http.Client) func(context.Context) {

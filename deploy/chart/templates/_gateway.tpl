@@ -8,11 +8,12 @@
 {{- $name := print .account "-gateways" -}}
 {{- $routes := list "httproutes" "grpcroutes" "tlsroutes" "tcproutes" "udproutes" -}}
 {{- $written := concat (list "gatewayclasses" "gateways" "listenersets" "backendtlspolicies") $routes -}}
-{{- $vendors := dict "gateway.envoyproxy.io" (list "securitypolicies" "clienttrafficpolicies")
+{{- $vendors := dict "gateway.envoyproxy.io" (list "securitypolicies" "clienttrafficpolicies" "backendtrafficpolicies")
   "gateway.kgateway.dev" (list "trafficpolicies" "listenerpolicies") "agentgateway.dev" (list "agentgatewaypolicies")
   "security.istio.io" (list "authorizationpolicies" "requestauthentications") "kuadrant.io" (list "authpolicies")
   "networking.gke.io" (list "gcpauthzpolicies" "gcpbackendpolicies") "extensions.kuadrant.io" (list "oidcpolicies")
-  "gateway.solo.io" (list "routeoptions" "virtualhostoptions") "gateway.nginx.org" (list "snippetspolicies")
+  "gateway.solo.io" (list "routeoptions" "virtualhostoptions")
+  "gateway.nginx.org" (list "snippetspolicies" "clientsettingspolicies" "ratelimitpolicies")
   "microgateway.airlock.com" (list "accesscontrolpolicies") "application-networking.k8s.aws" (list "iamauthpolicies") -}}
 # The account writes Services and EndpointSlices in all namespaces. This policy limits it to those of Gateways.
 apiVersion: admissionregistration.k8s.io/v1

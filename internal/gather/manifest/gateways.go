@@ -142,8 +142,8 @@ func (s *Set) AddInternalProxyServices(planned *model.Snapshot) (added bool) {
 }
 
 // reportAttachedPolicy warns about a third-party policy that targets a Gateway or a route. minato does not apply such a
-// policy, although it may require authentication. If minato recognizes it as an access policy, the policy is also added
-// to s.Objects, so that its target fails closed.
+// policy, although it may require authentication. If minato recognizes it as an access policy or as a limit, the
+// policy is also added to s.Objects, so that its target fails closed or reports it.
 func (s *Set) reportAttachedPolicy(o *object) {
 	// effect ends the warning. It says what happens to the policy's target when minato serves the Gateway.
 	effect := "whatever it protects is open"
@@ -153,6 +153,9 @@ func (s *Set) reportAttachedPolicy(o *object) {
 		effect = "it has no effect"
 		if policy, err := source.ConvertGatewayObject(u); err == nil && policy.RestrictsAccess() {
 			effect = "whatever it protects is closed, or open with the annotation " + model.ServeUnprotectedAnnotation
+			s.Objects = append(s.Objects, u)
+		} else if err == nil && policy.OnlyLimits() {
+			effect = "its limits have no effect"
 			s.Objects = append(s.Objects, u)
 		}
 	}

@@ -28,10 +28,10 @@ func (r *ruleReader) recordKongAnnotations(annotations map[string]string) {
 
 // parsedAnnotations holds the access control annotations of an object, and the annotations that minato ignores.
 type parsedAnnotations struct {
-	unenforceableRestrictions []string                  // each formatted as "the annotation NAME"
-	serveUnprotected          bool                      // serve traffic despite those restrictions
-	rawSourceRanges           string                    // comma-separated CIDRs of the clients that may use a Gateway
-	ignored                   *model.IgnoredAnnotations // nil if no annotation is ignored
+	unenforceableRestrictions []string               // each formatted as "the annotation NAME"
+	serveUnprotected          bool                   // serve traffic despite those restrictions
+	rawSourceRanges           string                 // comma-separated CIDRs of the clients that may use a Gateway
+	ignored                   *model.IgnoredSettings // nil if no annotation is ignored
 }
 
 // misspelledSourceRangesPattern matches common misspellings of the load-balancer-source-ranges annotation.
@@ -53,7 +53,7 @@ func readAnnotations(u *unstructured.Unstructured, restrictsAccess func(key, val
 	// The annotations in spec.infrastructure are meant for the Gateway's Service.
 	_, ignoredForService := annotation.Parse("Service", infrastructure)
 	if len(ignored)+len(ignoredForService) > 0 {
-		parsed.ignored = &model.IgnoredAnnotations{Metadata: ignored, Infrastructure: ignoredForService}
+		parsed.ignored = &model.IgnoredSettings{Metadata: ignored, Infrastructure: ignoredForService}
 	}
 
 	// Collect the access restrictions that minato cannot enforce. A misspelled load-balancer-source-ranges annotation

@@ -73,7 +73,7 @@ func (j *resolveJob) resolveRoute() (*model.Route, []model.ObjectRef) {
 	resolver.unresolvedRefs = slices.Clip(routeFindings.unresolvedRefs)
 	route.Rules = resolver.resolveRules(route.Rules)
 	routeFindings.ignoredSettings = slices.Concat(routeFindings.ignoredSettings, resolver.ignoredSettings)
-	j.failRestrictedRules(route.Rules, &routeFindings)
+	j.failRestrictedRules(route, &routeFindings)
 	if reflect.DeepEqual(route.Rules, j.route.rules) {
 		route.Rules = j.route.rules // keep only one copy in memory
 	}

@@ -294,6 +294,7 @@ func (j *resolveJob) readListenerSets(sets []*vertex) []*listenerList {
 // gatewayConditions returns the status conditions of the Gateway. It also looks up and sets g.ClientCertificate,
 // because the ResolvedRefs condition must report a failed lookup.
 func (j *resolveJob) gatewayConditions(g *model.Gateway, listeners *listenerList, refusal *problem) model.Conditions {
+	listeners.restrictions.recordLimits(&g.ObjectMeta)
 	ignored := j.ignoredGatewaySettings(g, listeners)
 	accepted := j.acceptedCondition(ignored...)
 	if refusal != nil {
@@ -333,7 +334,7 @@ func (j *resolveJob) gatewayConditions(g *model.Gateway, listeners *listenerList
 
 // ignoredGatewaySettings describes the settings of the Gateway that have no effect, for its Accepted condition.
 func (j *resolveJob) ignoredGatewaySettings(g *model.Gateway, listeners *listenerList) []string {
-	ignored := append(listeners.restrictions.describeWaived(), j.describeUnreadableKinds()...)
+	ignored := append(listeners.restrictions.describeIgnored(), j.describeUnreadableKinds()...)
 	if j.gateway.DefaultScope == v1.GatewayDefaultScopeAll {
 		ignored = append(ignored, "defaultScope, because routes attach only by parentRefs")
 	}
@@ -366,7 +367,7 @@ func allowsInsecureFallback(c v1.TLSConfig) bool {
 // Gateway is not accepted, or nil.
 func (ls *listenerList) toListenerSet(gatewayRefusal *problem) *model.ListenerSet {
 	owner := ls.owner.spec
-	accepted := owner.acceptedCondition(ls.restrictions.describeWaived()...)
+	accepted := owner.acceptedCondition(ls.restrictions.describeIgnored()...)
 	invalid := ls.describeInvalid()
 	switch {
 	case ls.refusedReason != "":
@@ -384,6 +385,7 @@ func (ls *listenerList) toListenerSet(gatewayRefusal *problem) *model.ListenerSe
 		Listeners:  ls.toModel(),
 		Conditions: model.Conditions{accepted},
 	}
+	ls.restrictions.recordLimits(&set.ObjectMeta)
 	if !accepted.True {
 		notProgrammed := owner.newCondition(model.Programmed, false, accepted.Reason, accepted.Message)
 		set.Conditions = append(set.Conditions, notProgrammed)

@@ -107,7 +107,7 @@ func Convert(u *unstructured.Unstructured, restrictsAccess func(key, value strin
 	s.labels = internString(labels.Set(u.GetLabels()).String())
 	s.annotations = readAnnotations(u, restrictsAccess)
 	if s.annotations != nil {
-		s.IgnoredAnnotations = s.annotations.ignored
+		s.Ignored = s.annotations.ignored
 	}
 
 	var err error
@@ -182,8 +182,8 @@ func (s *spec) acceptedCondition(ignored ...string) model.Condition {
 	}
 
 	message := "accepted by minato" + formatIgnoredSettings(ignored)
-	if s.IgnoredAnnotations != nil && len(s.IgnoredAnnotations.Metadata) > 0 {
-		message += "; " + strings.Join(s.IgnoredAnnotations.Metadata.Texts(), "; ")
+	if s.Ignored != nil && len(s.Ignored.Metadata) > 0 {
+		message += "; " + strings.Join(s.Ignored.Metadata.Texts(), "; ")
 	}
 
 	return s.newCondition(model.Accepted, true, model.Accepted, message)

@@ -18,7 +18,8 @@ import (
 type restrictions struct {
 	// descriptionsBySection is keyed by the name of a listener, rule or port. The key "" means the whole object.
 	descriptionsBySection map[string][]string
-	owner                 *spec // the object whose annotation can waive the restrictions
+	limits                []string // the policies that only limit rates or sizes, whose targets are served without them
+	owner                 *spec    // the object whose annotation can waive the restrictions
 }
 
 // findRestrictions returns the unenforceable restrictions on a Gateway, ListenerSet or route. An object of another
@@ -40,7 +41,7 @@ func (j *resolveJob) findRestrictions(s *spec) restrictions {
 	for _, policy := range j.findPoliciesWithSelectors(s.Ref.Namespace) {
 		for _, target := range policy.thirdParty.targets {
 			if target.Name == "" && j.selectorMatches(policy, target, s) {
-				result.add(target.SectionName, policy.thirdParty.description)
+				result.addPolicy(target.SectionName, policy.thirdParty)
 			}
 		}
 	}
@@ -63,7 +64,7 @@ func (b *backendResolver) findServiceRestrictions(svc *model.Service) restrictio
 	for _, policy := range b.findPoliciesWithSelectors(svc.Name.Namespace) {
 		for _, target := range policy.thirdParty.targets {
 			if target.Name == "" && target.Kind == KindService && policy.Ref.Namespace == svc.Name.Namespace {
-				result.add(target.SectionName, policy.thirdParty.description)
+				result.addPolicy(target.SectionName, policy.thirdParty)
 			}
 		}
 	}
@@ -82,7 +83,7 @@ func (j *resolveJob) addPoliciesByName(result *restrictions, ref model.ObjectRef
 	for policy := range j.graph.groupMembers[group] {
 		for _, target := range policy.thirdParty.targets {
 			if target.Kind == ref.Kind && target.Name == ref.Name {
-				result.add(target.SectionName, policy.thirdParty.description)
+				result.addPolicy(target.SectionName, policy.thirdParty)
 			}
 		}
 	}
@@ -156,6 +157,14 @@ func (r *restrictions) add(section string, titles ...string) {
 	r.descriptionsBySection[section] = append(r.descriptionsBySection[section], titles...)
 }
 
+func (r *restrictions) addPolicy(section string, policy *thirdPartyPolicy) {
+	if policy.onlyLimits {
+		r.limits = append(r.limits, policy.description)
+	} else {
+		r.add(section, policy.description)
+	}
+}
+
 // isWaived reports whether the object has the annotation that tells minato to serve it without its restrictions.
 func (r *restrictions) isWaived() bool {
 	return r.owner.annotations != nil && r.owner.annotations.serveUnprotected
@@ -172,13 +181,27 @@ func (r *restrictions) failClosedProblem(section string) *problem {
 		r.owner.Ref, model.ServeUnprotectedAnnotation)
 }
 
-// describeWaived describes the restrictions that the owner has waived, so that its status can list them as ignored.
-func (r *restrictions) describeWaived() []string {
-	if !r.isWaived() {
-		return nil
+// describeIgnored describes the limits, and the restrictions that the owner has waived, for its status.
+func (r *restrictions) describeIgnored() []string {
+	lists := [][]string{r.limits}
+	if r.isWaived() {
+		lists = slices.AppendSeq(lists, maps.Values(r.descriptionsBySection))
 	}
-	lists := slices.Collect(maps.Values(r.descriptionsBySection))
 	return sortedUnion(lists...)
+}
+
+// recordLimits adds a finding for each limit to the owner's metadata, for `minato explain`.
+func (r *restrictions) recordLimits(meta *model.ObjectMeta) {
+	if len(r.limits) == 0 {
+		return
+	}
+
+	ignored := ptr.Deref(meta.Ignored, model.IgnoredSettings{}) // a copy, because the spec shares the original
+	for _, policy := range sortedUnion(r.limits) {
+		ignored.Limits.Add(model.SettingIgnored.Findingf("%s has no effect, so requests are served without its limits", policy).
+			Fixf("set the limits in a ConfigMap, and name it in an ExtensionRef filter of each rule"))
+	}
+	meta.Ignored = &ignored
 }
 
 func sortedUnion(lists ...[]string) []string {
@@ -188,17 +211,18 @@ func sortedUnion(lists ...[]string) []string {
 }
 
 // failRestrictedRules makes the route's rules fail closed if they have a restriction that minato cannot enforce. It
-// adds the failed rules and the waived restrictions to routeFindings.
-func (j *resolveJob) failRestrictedRules(rules []model.RouteRule, routeFindings *findings) {
+// adds the failed rules and the ignored policies to routeFindings.
+func (j *resolveJob) failRestrictedRules(route *model.Route, routeFindings *findings) {
 	restricted := j.findRestrictions(j.spec)
-	for _, title := range restricted.describeWaived() {
+	restricted.recordLimits(&route.ObjectMeta)
+	for _, title := range restricted.describeIgnored() {
 		if !slices.Contains(routeFindings.ignoredSettings, title) {
 			routeFindings.ignoredSettings = append(slices.Clip(routeFindings.ignoredSettings), title)
 		}
 	}
 
-	for i := range rules {
-		rule := &rules[i]
+	for i := range route.Rules {
+		rule := &route.Rules[i]
 		failure := restricted.failClosedProblem(rule.Name)
 		if failure == nil {
 			continue

@@ -11,8 +11,7 @@ import (
 	"minato/internal/model"
 )
 
-// ThirdPartyKinds returns the kinds of other implementations' access policies. minato cannot enforce these policies, so
-// their targets fail closed.
+// ThirdPartyKinds returns the kinds of other implementations' policies, which minato cannot enforce.
 func ThirdPartyKinds() (kinds []Kind) {
 	for _, k := range model.ThirdPartyKinds() {
 		kinds = append(kinds, Kind{Group: k.Group, Name: k.Name, Resource: k.Resource, Versions: k.Versions})
@@ -20,11 +19,12 @@ func ThirdPartyKinds() (kinds []Kind) {
 	return kinds
 }
 
-// thirdPartyPolicy is an object of one of ThirdPartyKinds. It has no targets if it does not restrict access.
+// thirdPartyPolicy is an object of one of ThirdPartyKinds. It has no targets if it protects nothing.
 type thirdPartyPolicy struct {
 	apiGroup    string
 	description string // such as "SecurityPolicy default/login (oidc)"
 	targets     []thirdPartyTarget
+	onlyLimits  bool // it limits rates or sizes, but does not restrict access
 }
 
 // thirdPartyTarget selects objects by name or, if Name is empty, by label.
@@ -58,14 +58,12 @@ func readThirdPartyPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *th
 	kind := model.ThirdPartyKinds()[i]
 	policy := &thirdPartyPolicy{apiGroup: kind.Group, description: ref.String()}
 
-	// Some kinds restrict access only if one of the spec fields in kind.Fields, such as "oidc", is enabled. If none is
-	// enabled, return a policy without targets, which affects nothing.
-	enabled := slices.DeleteFunc(strings.Fields(kind.RestrictingFields), func(field string) bool {
-		return !isFieldEnabled(u, field)
-	})
-	if len(enabled) > 0 {
+	// Most kinds protect their targets only if a field such as "oidc" is enabled.
+	restricting, limiting := enabledFields(u, kind.RestrictingFields), enabledFields(u, kind.LimitingFields)
+	if enabled := slices.Concat(restricting, limiting); len(enabled) > 0 {
 		policy.description += " (" + strings.Join(enabled, ", ") + ")"
-	} else if kind.RestrictingFields != "" {
+		policy.onlyLimits = len(restricting) == 0
+	} else if kind.RestrictingFields != "" || kind.LimitingFields != "" {
 		return policy
 	}
 
@@ -114,6 +112,11 @@ func (s *thirdPartySpec) collectTargets(isIstio bool) []thirdPartyTarget {
 	return targets
 }
 
+// enabledFields returns those of the space-separated spec fields that turn a feature on.
+func enabledFields(u *unstructured.Unstructured, fields string) []string {
+	return slices.DeleteFunc(strings.Fields(fields), func(field string) bool { return !isFieldEnabled(u, field) })
+}
+
 // isFieldEnabled reports whether a spec field, given as a dotted path, turns a feature on. A field whose only content
 // is "defaultAction: Allow" or "disable" does not.
 func isFieldEnabled(u *unstructured.Unstructured, field string) bool {
@@ -132,9 +135,12 @@ func isFieldEnabled(u *unstructured.Unstructured, field string) bool {
 	return !allowsAll && !disabled
 }
 
+// OnlyLimits reports whether the object is a third-party policy that limits rates or sizes, and closes nothing.
+func (o *Object) OnlyLimits() bool { return o.thirdParty != nil && o.thirdParty.onlyLimits }
+
 // RestrictsAccess reports whether the object is a third-party policy that makes its targets fail closed.
 func (o *Object) RestrictsAccess() bool {
-	return o.thirdParty != nil && len(o.thirdParty.targets) > 0
+	return o.thirdParty != nil && len(o.thirdParty.targets) > 0 && !o.thirdParty.onlyLimits
 }
 
 // targetGroups returns the dependency groups that the policy belongs to, one per target. Each target looks up its

@@ -17,7 +17,7 @@ type RestrictedTarget struct {
 // RestrictedTargets returns the targets of a third-party policy, or nil if u does not restrict access.
 func RestrictedTargets(u *unstructured.Unstructured, ref model.ObjectRef) (targets []RestrictedTarget) {
 	policy := readThirdPartyPolicy(u, ref)
-	if policy == nil {
+	if policy == nil || policy.onlyLimits {
 		return nil
 	}
 

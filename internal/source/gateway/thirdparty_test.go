@@ -61,3 +61,41 @@ func TestAcceptedNamesListenersThatValidateNoClients(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestLimitsOfOtherImplementationsAreReportedAndServed(t *testing.T) {
+	const (
+		envoy   = "gateway.envoyproxy.io/v1alpha1"
+		toRoute = "targetRefs: [{kind: HTTPRoute, name: r}], "
+		toEdge  = "targetRefs: [{kind: Gateway, name: edge}], "
+	)
+	for _, c := range []struct{ apiVersion, kind, spec, onRoute, onGateway string }{
+		{envoy, "BackendTrafficPolicy", toRoute + "rateLimit: {local: {}}", "(rateLimit)", ""},
+		{envoy, "BackendTrafficPolicy", toEdge + "requestBuffer: {limit: 1Mi}", "", "(requestBuffer)"},
+		{envoy, "BackendTrafficPolicy", "targetSelectors: [{kind: HTTPRoute}], rateLimit: {}", "(rateLimit)", ""},
+		{envoy, "BackendTrafficPolicy", toRoute + "loadBalancer: {type: Random}", "", ""},
+		{envoy, "ClientTrafficPolicy", toEdge + "connection: {connectionLimit: {value: 9}}", "", "(connection.connectionLimit)"},
+		{"gateway.kgateway.dev/v1alpha1", "TrafficPolicy", toRoute + "buffer: {disable: {}}", "", ""},
+		{"gateway.nginx.org/v1alpha1", "ClientSettingsPolicy", toRoute + "body: {maxSize: 1m}", "(body.maxSize)", ""},
+	} {
+		s := fill(t, source.NewBuilder(), class, service("web", "{port: 80}"), gateway("edge", http),
+			annotated("HTTPRoute", ""), vendors(c.apiVersion, c.kind, "p", c.spec))
+		if closed := closedParts(s); closed != "" {
+			t.Errorf("%s: %s is closed", c.spec, closed)
+		}
+
+		verify := func(meta model.ObjectMeta, conditions model.Conditions, fields string) {
+			want, numFindings := "accepted by minato", 0
+			if fields != "" {
+				want, numFindings = want+"; without effect: "+c.kind+" default/p "+fields, 1
+			}
+			got, _ := conditions.Get(model.Accepted)
+			if !got.True || got.Message != want || len(meta.IgnoredLimits()) != numFindings {
+				t.Errorf("%s: %s has %v and %v, want %q", c.spec, meta.Ref, got, meta.IgnoredLimits(), want)
+			}
+		}
+		r := s.GatewayAPI.Route(model.ObjectRef{Kind: "HTTPRoute", ObjectName: model.ObjectName{Namespace: "default", Name: "r"}})
+		verify(r.ObjectMeta, r.Parents[0].Conditions, c.onRoute)
+		g := s.GatewayAPI.Gateway(model.ObjectName{Namespace: "default", Name: "edge"})
+		verify(g.ObjectMeta, g.Conditions, c.onGateway)
+	}
+}

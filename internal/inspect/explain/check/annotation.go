@@ -20,10 +20,13 @@ func (c *checker) reportAnnotationErrors(object model.ObjectRef, field string, f
 	}
 }
 
-// checkObjectAnnotations reports invalid minato annotations on a Gateway API object.
-func (c *checker) checkObjectAnnotations(o model.ObjectMeta) {
-	if o.IgnoredAnnotations != nil {
-		c.reportAnnotationErrors(o.Ref, metadataAnnotationsField, o.IgnoredAnnotations.Metadata)
+// checkIgnoredSettings reports the invalid minato annotations of a Gateway API object, and the limits that it lacks.
+func (c *checker) checkIgnoredSettings(o model.ObjectMeta) {
+	for _, f := range o.IgnoredLimits() {
+		c.addProblemOnce(facts.ThirdPartyProblem{Finding: f, Object: o.Ref, IsAdvisory: true}, Doubtful)
+	}
+	if o.Ignored != nil {
+		c.reportAnnotationErrors(o.Ref, metadataAnnotationsField, o.Ignored.Metadata)
 	}
 }
 
@@ -31,10 +34,10 @@ func (c *checker) checkObjectAnnotations(o model.ObjectMeta) {
 // to the Gateway's Service. It returns nil if another controller serves the Gateway, because the errors are then
 // reported on the Service that the other controller creates.
 func infrastructureAnnotationErrors(g *model.Gateway) model.Findings {
-	if g.IgnoredAnnotations == nil || (g.Controller != "" && g.Controller != model.GatewayController) {
+	if g.Ignored == nil || (g.Controller != "" && g.Controller != model.GatewayController) {
 		return nil
 	}
-	return g.IgnoredAnnotations.Infrastructure
+	return g.Ignored.Infrastructure
 }
 
 // suppressInheritedAnnotationErrors marks annotation errors that a Service inherits from its Gateway as already

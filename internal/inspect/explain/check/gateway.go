@@ -29,7 +29,7 @@ func (c gatewayCheck) checkGatewayAPI(namespace string) {
 		if namespace == "" || r.Ref.Namespace == namespace {
 			c.report.Routes++
 			c.checkRoute(r)
-			c.checkObjectAnnotations(r.ObjectMeta)
+			c.checkIgnoredSettings(r.ObjectMeta)
 			if namespace != "" {
 				c.checkCrossNamespaceListeners(r)
 			}
@@ -39,16 +39,16 @@ func (c gatewayCheck) checkGatewayAPI(namespace string) {
 	for p := range api.API.BackendTLSPolicies.Values() {
 		if namespace == "" || p.Ref.Namespace == namespace {
 			c.checkBackendTLSPolicy(p)
-			c.checkObjectAnnotations(p.ObjectMeta)
+			c.checkIgnoredSettings(p.ObjectMeta)
 		}
 	}
 }
 
 func (c gatewayCheck) checkGatewayAnnotations(g *model.Gateway) {
-	c.checkObjectAnnotations(g.ObjectMeta)
+	c.checkIgnoredSettings(g.ObjectMeta)
 	c.reportAnnotationErrors(g.Ref, infrastructureAnnotationsField, infrastructureAnnotationErrors(g))
 	for _, set := range g.ListenerSets {
-		c.checkObjectAnnotations(set.ObjectMeta)
+		c.checkIgnoredSettings(set.ObjectMeta)
 	}
 }
 

@@ -106,7 +106,9 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 	gt.checkCertificate()
 	gt.applyRule(match, node)
 	if match.Rule != nil {
-		gt.checkRouteStatus(gt.conditions.API.Route(match.Rule.Source))
+		matched := gt.conditions.API.Route(match.Rule.Source)
+		gt.checkRouteStatus(matched)
+		gt.noteIgnoredLimits(matched)
 	}
 
 	t.redirectLocation = match.Location

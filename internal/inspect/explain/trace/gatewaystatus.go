@@ -101,6 +101,19 @@ func (gt gatewayTrace) checkRouteStatus(r *model.Route) {
 	}
 }
 
+// noteIgnoredLimits notes the policies of other implementations that would limit the requests of a route.
+func (gt gatewayTrace) noteIgnoredLimits(r *model.Route) {
+	limits := slices.Concat(gt.gateway.IgnoredLimits(), r.IgnoredLimits())
+	for _, set := range gt.gateway.ListenerSets {
+		if set.Ref == gt.listener.Ref.Owner {
+			limits = append(limits, set.IgnoredLimits()...)
+		}
+	}
+	for _, finding := range limits {
+		gt.result.Notef("%s", finding.Text)
+	}
+}
+
 // checkBackendTLSPolicies adds a doubt for each faulty BackendTLSPolicy that targets a backend.
 func (gt gatewayTrace) checkBackendTLSPolicies(b model.RouteBackend) {
 	// Skip listeners that do not use BackendTLSPolicies, and backends whose problem is reported already.
