@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -114,6 +115,17 @@ type AuthFilter struct {
 	AfterHeaderFilter bool     // the filter runs after RequestHeaderModifier
 }
 
+// IsControlHeader reports whether a header controls the connection or the framing of a request. An ExternalAuth server
+// must not set such a header on the request to a backend.
+func IsControlHeader(name string) bool {
+	switch strings.ToLower(name) {
+	case "authority", "connection", "content-length", "expect", "host", "http2-settings", "keep-alive",
+		"proxy-authenticate", "proxy-authorization", "proxy-connection", "te", "trailer", "transfer-encoding", "upgrade":
+		return true
+	}
+	return false
+}
+
 // RouteMatch selects the requests of a rule. The service and method of a GRPCRoute are expressed as a path.
 type RouteMatch struct {
 	Type           PathType // PathPrefix, PathExact or PathRegex
@@ -165,7 +177,7 @@ type PathModifier struct {
 	Value             string // as written
 }
 
-// RetryPolicy says when a request is retried, in addition to the retries after a failure to connect.
+// RetryPolicy says when a request is retried. Failures to connect are retried too, and count against Attempts.
 type RetryPolicy struct {
 	Attempts int   // number of retries after the first attempt
 	Codes    []int // response statuses that cause a retry

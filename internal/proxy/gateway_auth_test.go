@@ -115,3 +115,27 @@ func TestOnlyAnIngressJoinsTheRepeatedHeadersOfAuthentication(t *testing.T) {
 	_, body = s.send(http.MethodGet, "http://x/", forged...)
 	begins(t, "a Gateway", body, `["a" "b"] ["a=1" "b=2"] [""]`)
 }
+
+func TestAnExternalAuthServerCannotSetControlHeaders(t *testing.T) {
+	auth := backend(t, func(w http.ResponseWriter, _ *http.Request) {
+		maps.Copy(w.Header(), http.Header{"X-User": {"ada"}, "Expect": {"x"}, "Http2-Settings": {"x"}, "Authority": {"x"},
+			"Proxy-Authorization": {"x"}, "Connection": {"X-Hop"}, "X-Hop": {"x"}})
+	})
+	app := backend(t, func(w http.ResponseWriter, r *http.Request) {
+		for name, values := range r.Header {
+			if values[0] == "x" && !strings.HasPrefix(name, "X-Forwarded") {
+				fmt.Fprint(w, name, " ")
+			}
+		}
+		fmt.Fprint(w, r.Header.Get("X-User"))
+	})
+
+	s, target := startSite(t, nil), freeTarget(t)
+	for _, names := range []string{"", "X-User, Expect, HTTP2-Settings, Authority, Proxy-Authorization, X-Hop"} {
+		s.open(target, serviceAt("auth", auth), serviceAt("app", app), gatewayAt("g", 80, target, plainListener),
+			routeTo("g", "HTTPRoute", "r", "{filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP, http: "+
+				"{allowedResponseHeaders: ["+names+"]}, backendRef: {name: auth, port: 80}}}], "+refs("app")+"}"))
+		_, body := s.send(http.MethodGet, "http://x/")
+		begins(t, "with the list "+names, body, "ada")
+	}
+}

@@ -161,6 +161,8 @@ func TestRoutesAnswerForCORS(t *testing.T) {
 func TestRoutesRetry(t *testing.T) {
 	var failures atomic.Int32
 	s := startRoutes(t, under("/", "retry: {codes: [500], attempts: 2, backoff: 1ms}, "+refs("a"))+
+		under("/default", "retry: {codes: [500]}, "+refs("a"))+
+		under("/never", "retry: {codes: [500], attempts: 0}, "+refs("a"))+
 		under("/dead", "retry: {attempts: 4}, "+refs("half")),
 		serviceAt("half", nobody(t), nobody(t), nobody(t), nobody(t), saying(t, "alive")),
 		serviceAt("a", backend(t, func(w http.ResponseWriter, r *http.Request) {
@@ -176,6 +178,13 @@ func TestRoutesRetry(t *testing.T) {
 		got := do(t, s.client(false, nil), http.MethodPost, fmt.Sprint("http://x/?", c.code), strings.NewReader("body"))
 		if got != fmt.Sprint(c.want, " body") || failures.Load() != c.left {
 			t.Errorf("%+v: %s, with %d failures left", c, got, failures.Load())
+		}
+	}
+	for path, want := range map[string]int32{"/default": 2, "/never": 1} {
+		failures.Store(9)
+		begins(t, path, s.get("http://x"+path+"?500"), "500")
+		if got := 9 - failures.Load(); got != want {
+			t.Errorf("%s: the backend got %d requests, want %d", path, got, want)
 		}
 	}
 	begins(t, "dead endpoints", s.get("http://x/dead"), "200 alive")
@@ -218,6 +227,33 @@ func TestRoutesKeepSessions(t *testing.T) {
 	for range 20 {
 		_, got := s.send(http.MethodGet, "http://x/a/b", "Cookie: s="+res.Cookies()[0].Value)
 		begins(t, "with the cookie", got, first)
+	}
+}
+
+func TestSessionCookiesOfBothAPIVersions(t *testing.T) {
+	s, target := startSite(t, nil), freeTarget(t)
+	app := serviceAt("app", echo(t))
+	for settings, want := range map[string]string{
+		"sessionName: s":                    "200 s / 0",
+		"cookie: {name: s}":                 "200 s / 0",
+		"cookie: {name: s, path: /a}":       "200 s /a 0",
+		"cookie: {name: s, path: '/a;b'}":   "500",
+		"cookie: {name: s, path: relative}": "500",
+		"type: Header, header: {name: s}":   "500",
+
+		"absoluteTimeout: 1m, sessionName: s, cookieConfig: {lifetimeType: Permanent}": "200 s / 60",
+		"absoluteTimeout: 1m, cookie: {name: s, lifetimeType: Permanent}":              "200 s / 60",
+	} {
+		s.open(target, app, gatewayAt("g", 80, target, plainListener),
+			routeTo("g", "HTTPRoute", "r", "{sessionPersistence: {"+settings+"}, "+refs("app")+"}"))
+		res, _ := s.send(http.MethodGet, "http://x/a")
+		got := fmt.Sprint(res.StatusCode)
+		for _, cookie := range res.Cookies() {
+			got += fmt.Sprintf(" %s %s %d", cookie.Name, cookie.Path, cookie.MaxAge)
+		}
+		if got != want {
+			t.Errorf("%s: got %q, want %q", settings, got, want)
+		}
 	}
 }
 

@@ -69,3 +69,9 @@ require (
 	sigs.k8s.io/randfill v1.0.0 // indirect
 	sigs.k8s.io/structured-merge-diff/v6 v6.4.2 // indirect
 )
+
+replace golang.org/x/oauth2 => golang.org/x/oauth2 v0.37.0
+
+replace golang.org/x/time => golang.org/x/time v0.16.0
+
+replace google.golang.org/protobuf => google.golang.org/protobuf v1.36.12

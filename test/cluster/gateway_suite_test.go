@@ -19,6 +19,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
+	"minato/internal/cluster/gatewayapi/bundle"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
 	"minato/test/world"
@@ -77,7 +78,11 @@ func (c *Cluster) offerGateways(t *testing.T) {
 	c.awaitPods(t, time.Time{})
 
 	t.Log("the CRDs come after minato has started")
-	c.Kubectl(t, "apply", "--server-side", "--kustomize="+moduleDir(t, gatewayAPI)+"/config/crd/experimental")
+	crds, err := bundle.ChannelDir("experimental")
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Kubectl(t, "apply", "--server-side", "--kustomize="+crds)
 	c.Outside.Eventually(t, c.kubectl("wait", "--for=condition=Accepted", "gatewayclass/minato")...)
 }
 
@@ -91,6 +96,7 @@ func runGatewaySuite(t *testing.T, from netns.NS, kubeconfig, keep string) {
 		"-conformance-profiles=" + strings.Join(gatewayProfiles, ","), "-report-output=" + report,
 		"-organization=minato", "-project=minato", "-version=" + *gatewayVersion,
 		"-url=https://example.com/minato", "-contact=https://example.com/minato/issues",
+		"-allow-crds-mismatch", // the suite is that of 1.6, and the CRDs are those of 1.7
 		// The pool of both clusters begins with the usable address. Other Gateways get theirs from its end.
 		"-usable-address=172.30.0.200", "-unusable-address=192.0.2.50",
 	}, strings.Fields(*gatewayFlags)...)...)

@@ -2,88 +2,56 @@ module minato/test/cluster
 
 go 1.27.0
 
-require k8s.io/kubernetes v1.37.3
-
-require k8s.io/api v0.37.3
-
-require k8s.io/apiextensions-apiserver v0.37.3
-
-require k8s.io/apimachinery v0.37.3
-
-require k8s.io/apiserver v0.37.3
-
-require k8s.io/cli-runtime v0.37.3
-
-require k8s.io/client-go v0.37.3
-
-require k8s.io/cloud-provider v0.37.3 // indirect
-
-require k8s.io/component-base v0.37.3
-
-require k8s.io/component-helpers v0.37.3
-
-require k8s.io/controller-manager v0.37.3
-
-require k8s.io/cri-api v0.37.3
-
-require k8s.io/cri-client v0.37.3
-
-require k8s.io/cri-streaming v0.37.3
-
-require k8s.io/csi-translation-lib v0.37.3 // indirect
-
-require k8s.io/dynamic-resource-allocation v0.37.3 // indirect
-
-require k8s.io/endpointslice v0.37.3 // indirect
-
-require k8s.io/kube-aggregator v0.37.3 // indirect
-
-require k8s.io/kube-controller-manager v0.37.3 // indirect
-
-require k8s.io/kube-proxy v0.37.3 // indirect
-
-require k8s.io/kube-scheduler v0.37.3 // indirect
-
-require k8s.io/kubectl v0.37.3
-
-require k8s.io/kubelet v0.37.3
-
-require k8s.io/metrics v0.37.3 // indirect
-
-require k8s.io/mount-utils v0.37.3
-
-require k8s.io/streaming v0.37.3 // indirect
-
-require go.etcd.io/etcd/server/v3 v3.7.5
-
-require github.com/miekg/dns v1.1.73
-
-require github.com/google/go-containerregistry v0.22.1
-
-require github.com/rogpeppe/go-internal v1.14.1
-
-require github.com/google/go-cmp v0.7.0
-
 require (
 	github.com/containerd/containerd/api v1.11.1
 	github.com/emicklei/go-restful/v3 v3.13.0
+	github.com/go-logr/logr v1.4.4
+	github.com/google/cadvisor v0.56.2
+	github.com/google/go-cmp v0.7.0
+	github.com/google/go-containerregistry v0.22.1
 	github.com/google/uuid v1.6.0
+	github.com/lithammer/dedent v1.1.0
+	github.com/miekg/dns v1.1.73
 	github.com/prometheus/client_golang v1.24.0
+	github.com/rogpeppe/go-internal v1.14.1
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.0.10
+	github.com/stretchr/testify v1.12.1
 	github.com/vishvananda/netlink v1.3.1
 	go.etcd.io/etcd/client/v3 v3.7.5
+	go.etcd.io/etcd/server/v3 v3.7.5
 	go.uber.org/zap v1.27.1
 	go.yaml.in/yaml/v3 v3.0.5
 	golang.org/x/net v0.64.0
 	golang.org/x/sync v0.25.0
 	golang.org/x/sys v0.50.0
+	golang.org/x/time v0.16.0
 	google.golang.org/grpc v1.83.2
+	k8s.io/api v0.37.3
+	k8s.io/apiextensions-apiserver v0.37.3
+	k8s.io/apimachinery v0.37.3
+	k8s.io/apiserver v0.37.3
+	k8s.io/cli-runtime v0.37.3
+	k8s.io/client-go v0.37.3
+	k8s.io/cluster-bootstrap v0.37.3
+	k8s.io/component-base v0.37.3
+	k8s.io/component-helpers v0.37.3
+	k8s.io/controller-manager v0.37.3
+	k8s.io/cri-api v0.37.3
+	k8s.io/cri-client v0.37.3
+	k8s.io/cri-streaming v0.37.3
+	k8s.io/externaljwt v0.37.3
 	k8s.io/klog/v2 v2.140.0
 	k8s.io/kube-openapi v0.0.0-20260721132016-d427ff9ee9ad
+	k8s.io/kubectl v0.37.3
+	k8s.io/kubelet v0.37.3
+	k8s.io/kubernetes v1.37.3
+	k8s.io/mount-utils v0.37.3
 	k8s.io/utils v0.0.0-20260626114624-be93311217bd
+	minato v0.0.0
 	pgregory.net/rapid v1.3.0
 	sigs.k8s.io/json v0.0.0-20250730193827-2d320260d730
+	sigs.k8s.io/knftables v0.0.22
 	sigs.k8s.io/yaml v1.6.0
 )
 
@@ -122,6 +90,7 @@ require (
 	github.com/cyphar/filepath-securejoin v0.7.0 // indirect
 	github.com/davecgh/go-spew v1.1.2-0.20180830191138-d8f796af33cc // indirect
 	github.com/distribution/reference v0.6.0 // indirect
+	github.com/dlclark/regexp2/v2 v2.13.3 // indirect
 	github.com/docker/cli v29.7.2+incompatible // indirect
 	github.com/docker/docker-credential-helpers v0.9.3 // indirect
 	github.com/docker/go-units v0.5.0 // indirect
@@ -210,6 +179,7 @@ require (
 	github.com/stoewer/go-strcase v1.3.0 // indirect
 	github.com/tg123/go-htpasswd v1.2.5 // indirect
 	github.com/tmc/grpc-websocket-proxy v0.0.0-20220101234140-673ab2c3ae75 // indirect
+	github.com/tufanbarisyildirim/gonginx v0.0.0-20260220081509-8e17ce617db3 // indirect
 	github.com/vishvananda/netns v0.0.5 // indirect
 	github.com/x448/float16 v0.8.4 // indirect
 	github.com/xiang90/probing v0.0.0-20221125231312-a49e3df8f510 // indirect
@@ -238,13 +208,13 @@ require (
 	golang.org/x/exp v0.0.0-20260410095643-746e56fc9e2f // indirect
 	golang.org/x/exp/typeparams v0.0.0-20231108232855-2478ac86f678 // indirect
 	golang.org/x/mod v0.42.0 // indirect
-	golang.org/x/oauth2 v0.36.0 // indirect
+	golang.org/x/oauth2 v0.37.0 // indirect
 	golang.org/x/term v0.48.0 // indirect
 	golang.org/x/text v0.44.0 // indirect
 	golang.org/x/tools v0.52.0 // indirect
 	google.golang.org/genproto/googleapis/api v0.0.0-20260803160001-6ac0973c030d // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260803160001-6ac0973c030d // indirect
-	google.golang.org/protobuf v1.36.12-0.20260120151049-f2248ac996af // indirect
+	google.golang.org/protobuf v1.36.12 // indirect
 	gopkg.in/evanphx/json-patch.v4 v4.13.0 // indirect
 	gopkg.in/go-jose/go-jose.v2 v2.6.3 // indirect
 	gopkg.in/inf.v0 v0.9.1 // indirect
@@ -252,30 +222,26 @@ require (
 	gopkg.in/yaml.v3 v3.0.1 // indirect
 	gotest.tools/v3 v3.5.2 // indirect
 	honnef.co/go/tools v0.8.2 // indirect
+	k8s.io/cloud-provider v0.37.3 // indirect
+	k8s.io/csi-translation-lib v0.37.3 // indirect
+	k8s.io/dynamic-resource-allocation v0.37.3 // indirect
+	k8s.io/endpointslice v0.37.3 // indirect
 	k8s.io/kms v0.37.3 // indirect
+	k8s.io/kube-aggregator v0.37.3 // indirect
+	k8s.io/kube-controller-manager v0.37.3 // indirect
+	k8s.io/kube-proxy v0.37.3 // indirect
+	k8s.io/kube-scheduler v0.37.3 // indirect
+	k8s.io/metrics v0.37.3 // indirect
 	k8s.io/pod-security-admission v0.37.3 // indirect
 	k8s.io/sample-apiserver v0.0.0 // indirect
+	k8s.io/streaming v0.37.3 // indirect
 	sigs.k8s.io/apiserver-network-proxy/konnectivity-client v0.36.0 // indirect
-	sigs.k8s.io/gateway-api v1.6.3 // indirect
+	sigs.k8s.io/gateway-api v1.7.1 // indirect
 	sigs.k8s.io/kustomize/api v0.21.1 // indirect
 	sigs.k8s.io/kustomize/kustomize/v5 v5.8.1 // indirect
 	sigs.k8s.io/kustomize/kyaml v0.21.1 // indirect
 	sigs.k8s.io/randfill v1.0.0 // indirect
 	sigs.k8s.io/structured-merge-diff/v6 v6.4.2 // indirect
-)
-
-require (
-	github.com/dlclark/regexp2/v2 v2.13.3 // indirect
-	github.com/go-logr/logr v1.4.4
-	github.com/google/cadvisor v0.56.2
-	github.com/lithammer/dedent v1.1.0
-	github.com/stretchr/testify v1.12.1
-	github.com/tufanbarisyildirim/gonginx v0.0.0-20260220081509-8e17ce617db3 // indirect
-	golang.org/x/time v0.15.0
-	k8s.io/cluster-bootstrap v0.37.3
-	k8s.io/externaljwt v0.37.3
-	minato v0.0.0
-	sigs.k8s.io/knftables v0.0.22
 )
 
 replace minato => ../..

@@ -3,6 +3,7 @@ package gatewayapi_test
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"io"
 	"maps"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	apiextensions "k8s.io/apiextensions-apiserver/pkg/client/clientset/clientset"
 	crdclient "k8s.io/apiextensions-apiserver/pkg/client/clientset/clientset/typed/apiextensions/v1"
@@ -47,12 +49,17 @@ func newCluster(t *testing.T) *cluster { return &cluster{t: t, dir: t.TempDir()}
 
 func (c *cluster) start(i gatewayapi.Installer) {
 	c.t.Helper()
+	c.notices, i.Notify = "", func(text string) { c.notices += text }
+	c.startWith(i.Seed)
+}
+
+func (c *cluster) startWith(seed func(ctx context.Context, kv clientv3.KV, prefix string) error) {
+	c.t.Helper()
 	if c.server != nil {
 		check(c.t, c.server.Stop())
 	}
-	c.notices, i.Notify = "", func(text string) { c.notices += text }
 	cfg := apiservertest.Config(c.t, c.dir)
-	cfg.Seed = i.Seed
+	cfg.Seed = seed
 	c.server = apiservertest.StartWithConfig(c.t, cfg)
 	client := apiextensions.NewForConfigOrDie(c.server.PrivilegedConfig())
 	c.api, c.crds = client.Discovery().RESTClient(), client.ApiextensionsV1().CustomResourceDefinitions()
@@ -110,7 +117,12 @@ func (c *cluster) createRoute(spec string) error {
 // current is the Installer of `make build`.
 func current(t *testing.T) gatewayapi.Installer {
 	t.Helper()
-	dir, err := bundle.ChannelDir("experimental")
+	return installerOf(t, bundle.ChannelDir)
+}
+
+func installerOf(t *testing.T, channelDir func(channel string) (string, error)) gatewayapi.Installer {
+	t.Helper()
+	dir, err := channelDir("experimental")
 	check(t, err)
 	packed, err := bundle.Pack(dir)
 	check(t, err)

@@ -31,8 +31,9 @@ type Installer struct {
 	Notify func(text string)
 }
 
-// Seed installs or removes the CRDs and the GatewayClass directly in the store, in one transaction. prefix is the API
-// server's key prefix. The API server must not be running.
+// Seed installs or removes the CRDs and the GatewayClass directly in the store, in one transaction. Before that, it
+// migrates the stored routes that a new CRD would prune. prefix is the API server's key prefix. The API server must not
+// be running.
 func (i Installer) Seed(ctx context.Context, kv clientv3.KV, prefix string) error {
 	if err := i.updateStore(ctx, &store{kv: kv, prefix: prefix}); err != nil {
 		return fmt.Errorf("install the Gateway API: %w", err)
@@ -49,7 +50,7 @@ func (i Installer) updateStore(ctx context.Context, s *store) error {
 	if i.Disabled {
 		err = i.uninstall(ctx, s)
 	} else {
-		err = i.install(s)
+		err = i.install(ctx, s)
 	}
 	if err != nil || len(s.writes) == 0 {
 		return err
@@ -60,9 +61,9 @@ func (i Installer) updateStore(ctx context.Context, s *store) error {
 }
 
 // install queues the writes for the CRDs and, if it is missing, for minato's GatewayClass.
-func (i Installer) install(s *store) error {
+func (i Installer) install(ctx context.Context, s *store) error {
 	if i.Bundle != nil {
-		if err := i.installCRDs(s); err != nil {
+		if err := i.installCRDs(ctx, s); err != nil {
 			return err
 		}
 	} else if len(s.crds) == 0 {
@@ -85,7 +86,7 @@ func (i Installer) install(s *store) error {
 
 // installCRDs adds the missing CRDs, and updates the ones that minato installed. If the user has installed or changed
 // any Gateway API CRD, it adds none, because they could conflict with the user's next update.
-func (i Installer) installCRDs(s *store) error {
+func (i Installer) installCRDs(ctx context.Context, s *store) error {
 	wanted, err := unpackCRDs(i.Bundle)
 	if err != nil {
 		return err
@@ -107,6 +108,10 @@ func (i Installer) installCRDs(s *store) error {
 			i.Notify(fmt.Sprintf("the CRD %s is not updated, because the new one lacks a version in its "+
 				"status.storedVersions; migrate its objects, or delete the CRD", crd.Name))
 			continue
+		default:
+			if err := s.migrateRoutes(ctx, old); err != nil {
+				return err
+			}
 		}
 
 		crd.markEstablished(old)

@@ -63,7 +63,7 @@ func TestUserCanApplyEitherChannelWithoutForce(t *testing.T) {
 					t.Errorf("%s has the annotations %v", plural, a)
 				}
 			}
-			if err := c.createRoute("{rules: [{retry: {attempts: 2}}]}"); (err == nil) != (channel == "experimental") {
+			if err := c.createRoute("{useDefaultGateways: None}"); (err == nil) != (channel == "experimental") {
 				t.Errorf("a route with an experimental field: %v", err)
 			}
 		})

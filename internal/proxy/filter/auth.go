@@ -243,11 +243,12 @@ func (x *exchange) addJoinedAuthHeaders(names []string) {
 	}
 }
 
-// addAuthHeaders adds the named headers of the auth response to the backend request line by line, except Host.
+// addAuthHeaders adds the named headers of the auth response to the backend request line by line, except
+// control headers such as Host.
 func (x *exchange) addAuthHeaders(names []string) {
 	for _, field := range x.authResponseHeader {
 		for _, name := range names {
-			if field.Is(name) && !field.Is("Host") {
+			if field.Is(name) && !model.IsControlHeader(name) {
 				x.out.Header.Add(name, field.Value)
 				break
 			}

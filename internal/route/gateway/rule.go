@@ -45,6 +45,9 @@ func compileRoute(route *model.Route, gw *model.Gateway) []*table.Rule {
 func compileFiltersAndBackends(route *model.Route, index int, gw *model.Gateway) table.Rule {
 	spec := &route.Rules[index]
 	rule := table.Rule{Source: route.Ref, Index: index, Policy: spec.Policy, CookiePath: "/"}
+	if affinity := spec.Policy.Affinity; affinity != nil {
+		rule.CookiePath = affinity.Path
+	}
 	if spec.Problem != "" {
 		rule.Policy = model.DefaultRoutePolicy
 		rule.Backends = []table.Backend{{Weight: 1, Source: route.Ref, ErrorStatus: statusForInvalidRule}}

@@ -9,7 +9,7 @@
 // The files, in reading order:
 //
 //	object.go     lists the kinds and converts an object; status.go reads its status
-//	rule.go       reads the rules of routes, with match.go and filter.go
+//	rule.go       reads the rules of routes, with match.go, filter.go and session.go
 //	graph.go      tracks dependencies and resolves stale objects again
 //	reference.go  looks up ReferenceGrants, certificates and CAs
 //	gateway.go    resolves GatewayClasses, Gateways and ListenerSets

@@ -208,6 +208,9 @@ func (r *ruleReader) readMirror(api *v1.HTTPRequestMirrorFilter) model.RouteMirr
 	return mirror
 }
 
+// maxForwardedBody limits forwardBody.maxSize, because the proxy holds such a body in memory.
+const maxForwardedBody = 1 << 20
+
 // readExternalAuth converts an ExternalAuth filter, and stores its auth server in r.authBackend. afterHeaderFilter says
 // whether a RequestHeaderModifier comes before the filter.
 func (r *ruleReader) readExternalAuth(api *v1.HTTPExternalAuthFilter, afterHeaderFilter bool) *model.AccessControl {
@@ -230,10 +233,19 @@ func (r *ruleReader) readExternalAuth(api *v1.HTTPExternalAuthFilter, afterHeade
 	}
 
 	r.checkPath(cmp.Or(filter.PathPrefix, "/"))
+	if filter.MaxBody < 0 || filter.MaxBody > maxForwardedBody {
+		r.failUnsupported("forwardBody.maxSize of the filter ExternalAuth must be from 0 to %d", maxForwardedBody)
+	}
 	for _, name := range slices.Concat(filter.Headers, httpConfig.AllowedResponseHeaders) {
 		if !isValidHeaderName(name) || strings.Contains(name, "*") {
 			r.failUnsupported("%q in the filter ExternalAuth is not the name of a header", name)
 		}
+	}
+
+	// Gateway API 1.7 forbids these names, but earlier releases have served such routes.
+	if i := slices.IndexFunc(httpConfig.AllowedResponseHeaders, model.IsControlHeader); i >= 0 {
+		name := httpConfig.AllowedResponseHeaders[i]
+		r.ignoredSettings = append(r.ignoredSettings, name+" in allowedResponseHeaders, which is never copied")
 	}
 
 	backend := r.readBackend(v1.BackendRef{BackendObjectReference: api.BackendRef}, nil, nil)

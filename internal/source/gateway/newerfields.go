@@ -8,8 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// newerAPIFields holds the fields of Gateway API 1.7 that restrict access. A cluster may have the 1.7 CRDs, although
-// the Go types that this package uses lack these fields.
+// newerAPIFields holds the fields of Gateway API 1.7 that restrict access.
 type newerAPIFields struct {
 	Spec struct {
 		Addresses []struct {

@@ -15,6 +15,7 @@ import (
 	v1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"minato/internal/model"
+	"minato/internal/text/legacyroute"
 	"minato/internal/text/redact"
 )
 
@@ -68,7 +69,7 @@ type Object struct {
 // spec holds an object without its status. Exactly one field of the last group is set, depending on the object's kind.
 type spec struct {
 	model.ObjectMeta
-	// UnknownFields is an error message that lists the spec fields unknown to Gateway API 1.6. It is empty if there are
+	// UnknownFields is an error message that lists the spec fields unknown to Gateway API 1.7. It is empty if there are
 	// none.
 	UnknownFields        string
 	labels               string              // as "a=b,c=d", so that objects can share one string
@@ -127,8 +128,7 @@ func Convert(u *unstructured.Unstructured, restrictsAccess func(key, value strin
 		s.route, err = readRoute(u, s)
 	}
 
-	// An unknown field may come from a newer Gateway API version, and may restrict access.
-	if s.UnknownFields != "" && (s.gateway != nil || s.listenerSet != nil) {
+	if s.gateway != nil || s.listenerSet != nil {
 		s.newerAPIRestrictions = newerFieldRestrictions(u)
 	}
 	return &Object{spec: s, reportedStatus: readStatus(u, ref.Namespace)}, err
@@ -140,6 +140,9 @@ func decodeSpec[T any](u *unstructured.Unstructured, s *spec) (*T, error) {
 		Spec T `json:"spec"`
 	}
 	specOnly := map[string]any{"spec": u.Object["spec"]}
+	if fields, ok := u.Object["spec"].(legacyroute.Object); ok {
+		specOnly["spec"] = legacyroute.Translate(fields)
+	}
 	err := runtime.DefaultUnstructuredConverter.FromUnstructuredWithValidation(specOnly, &wrapper, true)
 	if runtime.IsStrictDecodingError(err) {
 		s.UnknownFields = strings.TrimPrefix(err.Error(), "strict decoding error: ")

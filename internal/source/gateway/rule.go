@@ -3,7 +3,6 @@ package gateway
 import (
 	"cmp"
 	"fmt"
-	"hash/crc32"
 	"slices"
 	"time"
 
@@ -320,32 +319,4 @@ func (r *ruleReader) readRetry(api *v1.HTTPRouteRetry) *model.RetryPolicy {
 	}
 	slices.Sort(retry.Codes)
 	return retry
-}
-
-// readSessionPersistence converts sessionPersistence to cookie affinity. Unsupported settings fail the rule.
-func (r *ruleReader) readSessionPersistence(api *v1.SessionPersistence) *model.CookieAffinity {
-	if api == nil {
-		return nil
-	}
-
-	// Each rule needs a cookie of its own, or their sessions would replace each other.
-	ruleHash := crc32.ChecksumIEEE(fmt.Append(nil, r.route, r.ruleIndex))
-	defaultName := fmt.Sprintf("minato-session-%08x", ruleHash)
-	affinity := &model.CookieAffinity{Cookie: stringOr(api.SessionName, defaultName), Path: "/", ChangeOnFailure: true}
-	cookieConfig := ptr.Deref(api.CookieConfig, v1.CookieConfig{})
-	permanent := stringOr(cookieConfig.LifetimeType, "") == "Permanent"
-
-	sessionType := stringOr(api.Type, "Cookie")
-	switch {
-	case sessionType != "Cookie":
-		r.failUnsupported("sessionPersistence of type %s is not supported; use the type Cookie", sessionType)
-	case !isValidHeaderName(affinity.Cookie):
-		r.failUnsupported("sessionName %q cannot be the name of a cookie", affinity.Cookie)
-	case permanent:
-		lifetime := r.parseDuration(api.AbsoluteTimeout)
-		affinity.MaxAge = int((lifetime + time.Second - 1) / time.Second) // rounded up
-	case api.AbsoluteTimeout != nil:
-		r.ignoredSettings = append(r.ignoredSettings, "absoluteTimeout, unless cookieConfig.lifetimeType is Permanent")
-	}
-	return affinity
 }

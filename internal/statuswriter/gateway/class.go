@@ -31,9 +31,25 @@ type classWriter struct {
 	crdMissing wake.Signal // signals that the GatewayClass CRD is not installed
 }
 
-// supportedFeatures returns the sorted names of all Gateway API features except the mesh features.
-func supportedFeatures() (names []string) {
-	for f := range features.AllFeatures.Difference(features.MeshCoreFeatures).Difference(features.MeshExtendedFeatures) {
+// supportedFeatures returns the sorted names of the Gateway API features that minato implements as specified.
+func supportedFeatures() []string {
+	supported := features.AllFeatures.Difference(features.MeshCoreFeatures).Difference(features.MeshExtendedFeatures)
+	supported.Delete(
+		features.ClusterTrustBundleFeature,
+		features.GatewayAddressRoutabilityFeature,
+		features.GatewayAddressRoutabilityClusterFeature,
+
+		// ExternalAuth works, but differs from the specification if allowedResponseHeaders is empty. On a listener, status
+		// 200 alone does not allow a request.
+		features.HTTPRouteExternalAuthFeature,
+		features.HTTPRouteExternalAuthHTTPFeature,
+		features.HTTPRouteExternalAuthForwardBodyFeature,
+		features.GatewayListenerFiltersFeature,
+	)
+
+	// Gateway API 1.7 has removed these names, but tools for 1.6 still look for them.
+	names := []string{"HTTPRouteRetry", "HTTPRouteRetryBackendTimeout"}
+	for f := range supported {
 		names = append(names, string(f.Name))
 	}
 	slices.Sort(names)

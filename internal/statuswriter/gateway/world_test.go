@@ -59,10 +59,18 @@ func must[T any](v T, err error) T {
 
 // newWorld starts the API. With withCRDs, it has the CRDs and the class of `minato up`.
 func newWorld(t *testing.T, withCRDs bool) *world {
+	if !withCRDs {
+		return newWorldWith(t, nil)
+	}
+	return newWorldWith(t, must(bundle.Pack(must(bundle.ChannelDir("experimental")))))
+}
+
+// newWorldWith starts the API with a bundle of CRDs, which may be nil.
+func newWorldWith(t *testing.T, crds []byte) *world {
 	cfg := apiservertest.Config(t, t.TempDir())
 	cfg.Log = slog.New(slog.DiscardHandler)
-	if withCRDs {
-		cfg.Seed = gatewayapi.Installer{Bundle: must(bundle.Pack(must(bundle.ChannelDir("experimental"))))}.Seed
+	if crds != nil {
+		cfg.Seed = gatewayapi.Installer{Bundle: crds}.Seed
 	}
 	w := &world{t: t, server: apiservertest.StartWithConfig(t, cfg), changed: wake.New(), proxies: map[string]string{}}
 	w.admin = must(kube.NewClient(w.server.PrivilegedConfig()))

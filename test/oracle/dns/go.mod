@@ -3,9 +3,17 @@ module minato/test/oracle/dns
 go 1.27.0
 
 require (
+	github.com/coredns/caddy v1.1.4
 	github.com/coredns/coredns v1.15.0
+	github.com/go-logr/logr v1.4.4
 	github.com/miekg/dns v1.1.73
+	github.com/prometheus/client_golang v1.24.1
 	k8s.io/api v0.37.3
+	k8s.io/apimachinery v0.37.3
+	k8s.io/client-go v0.37.3
+	k8s.io/klog/v2 v2.140.0
+	minato v0.0.0
+	sigs.k8s.io/mcs-api v0.5.2
 )
 
 require (
@@ -15,6 +23,7 @@ require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/coreos/go-systemd/v22 v22.7.0 // indirect
 	github.com/davecgh/go-spew v1.1.2-0.20180830191138-d8f796af33cc // indirect
+	github.com/dlclark/regexp2/v2 v2.13.3 // indirect
 	github.com/dnstap/golang-dnstap v0.4.0 // indirect
 	github.com/emicklei/go-restful/v3 v3.13.0 // indirect
 	github.com/expr-lang/expr v1.17.8 // indirect
@@ -61,6 +70,7 @@ require (
 	github.com/quic-go/quic-go v0.66.0 // indirect
 	github.com/spf13/pflag v1.0.10 // indirect
 	github.com/tg123/go-htpasswd v1.2.5 // indirect
+	github.com/tufanbarisyildirim/gonginx v0.0.0-20260220081509-8e17ce617db3 // indirect
 	github.com/vishvananda/netlink v1.3.1 // indirect
 	github.com/vishvananda/netns v0.0.5 // indirect
 	github.com/x448/float16 v0.8.4 // indirect
@@ -82,24 +92,11 @@ require (
 	gopkg.in/inf.v0 v0.9.1 // indirect
 	k8s.io/kube-openapi v0.0.0-20260721132016-d427ff9ee9ad // indirect
 	k8s.io/utils v0.0.0-20260626114624-be93311217bd // indirect
-	sigs.k8s.io/gateway-api v1.6.3 // indirect
+	sigs.k8s.io/gateway-api v1.7.1 // indirect
 	sigs.k8s.io/json v0.0.0-20250730193827-2d320260d730 // indirect
 	sigs.k8s.io/randfill v1.0.0 // indirect
 	sigs.k8s.io/structured-merge-diff/v6 v6.4.2 // indirect
 	sigs.k8s.io/yaml v1.6.0 // indirect
-)
-
-require (
-	github.com/coredns/caddy v1.1.4
-	github.com/dlclark/regexp2/v2 v2.13.3 // indirect
-	github.com/go-logr/logr v1.4.4
-	github.com/prometheus/client_golang v1.24.1
-	github.com/tufanbarisyildirim/gonginx v0.0.0-20260220081509-8e17ce617db3 // indirect
-	k8s.io/apimachinery v0.37.3
-	k8s.io/client-go v0.37.3
-	k8s.io/klog/v2 v2.140.0
-	minato v0.0.0
-	sigs.k8s.io/mcs-api v0.5.2
 )
 
 replace minato => ../../..
@@ -120,9 +117,9 @@ replace (
 	github.com/go-openapi/swag/stringutils => github.com/go-openapi/swag/stringutils v0.27.1
 	github.com/go-openapi/swag/typeutils => github.com/go-openapi/swag/typeutils v0.27.1
 	github.com/go-openapi/swag/yamlutils => github.com/go-openapi/swag/yamlutils v0.27.1
-	golang.org/x/oauth2 => golang.org/x/oauth2 v0.36.0
-	golang.org/x/time => golang.org/x/time v0.15.0
-	google.golang.org/protobuf => google.golang.org/protobuf v1.36.12-0.20260120151049-f2248ac996af
+	golang.org/x/oauth2 => golang.org/x/oauth2 v0.37.0
+	golang.org/x/time => golang.org/x/time v0.16.0
+	google.golang.org/protobuf => google.golang.org/protobuf v1.36.12
 	k8s.io/api => k8s.io/api v0.37.3
 	k8s.io/apimachinery => k8s.io/apimachinery v0.37.3
 	k8s.io/client-go => k8s.io/client-go v0.37.3

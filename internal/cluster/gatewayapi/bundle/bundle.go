@@ -30,11 +30,16 @@ func Embedded() []byte {
 
 // ChannelDir downloads the Gateway API module, and returns the directory of a release channel's CRDs in Go's module
 // cache. The channel is "standard" or "experimental".
-func ChannelDir(channel string) (string, error) {
-	if _, err := runGo("mod", "download", module); err != nil {
+func ChannelDir(channel string) (string, error) { return channelDir(module, channel) }
+
+// PreviousChannelDir is like ChannelDir for the previous minor version of the Gateway API, which minato also supports.
+func PreviousChannelDir(channel string) (string, error) { return channelDir(module+"@v1.6.3", channel) }
+
+func channelDir(query, channel string) (string, error) {
+	if _, err := runGo("mod", "download", query); err != nil {
 		return "", err
 	}
-	out, err := runGo("list", "-m", "-f", "{{.Dir}}", module)
+	out, err := runGo("list", "-m", "-f", "{{.Dir}}", query)
 	if err != nil {
 		return "", err
 	}
