@@ -140,7 +140,7 @@ func CodeTable() []CodeGroup {
 			{NotDeployed, 0, "Argo CD excludes objects of this kind by default"},
 		}},
 		{"Changes, with --base", []CodeDoc{
-			{ProtectionLost, 0, "a URL or a Service has lost an allowlist, a login or TLS"},
+			{ProtectionLost, 0, "a URL or a Service has lost an allowlist, a login, a limit or TLS"},
 			{NoLongerChecked, 0, "a call or a Service worked, and the files no longer show whether it does"},
 			{ExposureAdded, 0, "more clients outside the cluster can reach a URL or a Service"},
 			{ExposureRemoved, 0, "a URL or a Service is no longer reachable from outside"},

@@ -103,6 +103,11 @@ type RouteRule struct {
 	Auth     *RouteBackend // the server of the ExternalAuth filter; nil without that filter
 }
 
+// HasProtectionFilter reports whether an ExtensionRef filter of the rule names a ConfigMap, which only minato supports.
+func (r *RouteRule) HasProtectionFilter() bool {
+	return r.Policy != nil && r.Policy.ProtectionConfigMap != ""
+}
+
 // ReasonInvalidProtection is the reason of a route's ResolvedRefs condition if the ConfigMap that protects one of its
 // rules, or the Secret with the passwords, is missing or invalid.
 const ReasonInvalidProtection = "InvalidProtection"

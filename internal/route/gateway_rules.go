@@ -202,6 +202,9 @@ func BackendName(backend model.RouteBackend) string {
 // redacted.
 func DescribeFilters(rule *model.RouteRule) []string {
 	var filters []string
+	if rule.HasProtectionFilter() {
+		filters = append(filters, describeProtection(rule.Policy))
+	}
 	if rule.Auth != nil {
 		filters = append(filters, "let in only the requests that "+BackendName(*rule.Auth)+" allows")
 	}
@@ -220,6 +223,17 @@ func DescribeFilters(rule *model.RouteRule) []string {
 		}
 	}
 	return redact.Texts(filters)
+}
+
+// describeProtection describes the settings that a rule gets from its ConfigMap. A closed rule has none.
+func describeProtection(policy *model.RoutePolicy) string {
+	protection := model.RoutePolicy{Limits: policy.Limits, MaxBody: policy.MaxBody}
+	if policy.Access != nil {
+		protection.Access = new(*policy.Access)
+		protection.Access.External = nil // it comes from the ExternalAuth filter
+	}
+	settings := strings.Join(protection.Attributes(), " ")
+	return "protect with ConfigMap " + policy.ProtectionConfigMap + model.PrefixIfNotEmpty(": ", settings)
 }
 
 func describeMirror(mirror model.RouteMirror) string {

@@ -8,10 +8,12 @@ import (
 // Protection describes what restricts the clients of a URL or of a Service port.
 type Protection struct {
 	Allowlist            []string // the admitted address ranges; empty admits all
-	HasLogin             bool     // clients need a password or a token
-	HasClientCertificate bool     // clients need a verified certificate
-	SatisfyAny           bool     // clients need only one of the allowlist and the login
-	RedirectsToHTTPS     bool     // plain requests never reach a backend
+	Denylist             []string // the refused address ranges
+	Limits               Limits
+	HasLogin             bool // clients need a password or a token
+	HasClientCertificate bool // clients need a verified certificate
+	SatisfyAny           bool // clients need only one of the allowlist and the login
+	RedirectsToHTTPS     bool // plain requests never reach a backend
 	// Unknown names the settings that are not in the files, and whose names do not tell their purpose.
 	Unknown []string
 	// Recognized names the settings that seem to restrict access, but that minato does not evaluate.
@@ -20,9 +22,34 @@ type Protection struct {
 	IsIncomplete bool
 }
 
+// Limits says which limits apply.
+type Limits struct{ Rate, Connections, BodySize Limit }
+
+// Limit says whether a limit applies. A higher value is stricter.
+type Limit uint8
+
+// The values of Limit.
+const (
+	Unlimited    Limit = iota
+	MayBeLimited       // by a default, or by a policy that minato does not evaluate
+	Limited
+)
+
+// LimitedIf returns Limited if the condition holds, and otherwise Unlimited.
+func LimitedIf(condition bool) Limit {
+	if condition {
+		return Limited
+	}
+	return Unlimited
+}
+
 // Add adds the restrictions of other to p.
 func (p *Protection) Add(other Protection) {
 	p.Allowlist = intersectAllowlists(p.Allowlist, other.Allowlist)
+	p.Denylist = slices.Concat(p.Denylist, other.Denylist)
+	p.Limits.Rate = max(p.Limits.Rate, other.Limits.Rate)
+	p.Limits.Connections = max(p.Limits.Connections, other.Limits.Connections)
+	p.Limits.BodySize = max(p.Limits.BodySize, other.Limits.BodySize)
 	p.HasClientCertificate = p.HasClientCertificate || other.HasClientCertificate
 	p.SatisfyAny = p.SatisfyAny || other.SatisfyAny
 	p.RedirectsToHTTPS = p.RedirectsToHTTPS || other.RedirectsToHTTPS

@@ -30,7 +30,7 @@ func IsGatewayResource(resource string) bool {
 
 // UnseenReasonFunc explains why an object may exist although it was not read. It returns "" if the object is certainly
 // absent, or if its absence looks like a mistake. It is called for Namespaces, Gateway API kinds, and ConfigMaps with
-// parameters. For a ReferenceGrant, the name is empty.
+// parameters or protection. For a ReferenceGrant, the name is empty.
 type UnseenReasonFunc func(model.ObjectRef) (why string)
 
 // jsonObject is an untyped part of a Gateway API object. It lets the same code handle all five route kinds in four API
@@ -117,9 +117,14 @@ func (g *gatewayObjects) gatewayOf(parent model.ObjectRef) model.ObjectRef {
 	return parent
 }
 
-func (g *gatewayObjects) belongsToMinato(parent model.ObjectRef) bool {
+// controllerOf returns the controller of a Gateway or a ListenerSet, or "" if it is unknown.
+func (g *gatewayObjects) controllerOf(parent model.ObjectRef) string {
 	class := gatewayClassRef(g.spec(g.gatewayOf(parent)).stringField("gatewayClassName"))
-	return g.spec(class).stringField("controllerName") == model.GatewayController
+	return g.spec(class).stringField("controllerName")
+}
+
+func (g *gatewayObjects) belongsToMinato(parent model.ObjectRef) bool {
+	return g.controllerOf(parent) == model.GatewayController
 }
 
 func isRoute(o model.ObjectRef) bool { return strings.HasSuffix(o.Kind, "Route") }
@@ -143,14 +148,14 @@ func (g *gatewayObjects) removeControllerSpecificFields(o model.ObjectRef) {
 		}
 	case isRoute(o) && !slices.ContainsFunc(spec.objectList("parentRefs"), isMinatoParent):
 		for _, rule := range spec.objectList("rules") {
-			removeRuleExtensions(rule, markUnchecked)
+			removeRuleExtensions(rule, g.mayBeServedByMinato(o), markUnchecked)
 		}
 	}
 }
 
 // removeRuleExtensions removes session persistence and controller-specific filters from a route rule and its backends.
-// It calls markUnchecked for each removed setting.
-func removeRuleExtensions(rule jsonObject, markUnchecked func(what string)) {
+// It calls markUnchecked for each removed setting. keepProtection keeps minato's own filter, which names a ConfigMap.
+func removeRuleExtensions(rule jsonObject, keepProtection bool, markUnchecked func(what string)) {
 	if rule["sessionPersistence"] != nil {
 		markUnchecked("sessionPersistence")
 		delete(rule, "sessionPersistence")
@@ -160,6 +165,9 @@ func removeRuleExtensions(rule jsonObject, markUnchecked func(what string)) {
 		owner.removeItems("filters", func(filter jsonObject) bool {
 			switch kind := filter.stringField("type"); kind {
 			case "ExtensionRef":
+				if _, isProtection := protectionRef(filter, ""); isProtection && keepProtection {
+					return false
+				}
 				ref := filter.nestedObject("extensionRef")
 				markUnchecked(fmt.Sprintf("the filter %s %s", ref.stringField("kind"), ref.stringField("name")))
 				return true

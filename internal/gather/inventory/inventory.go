@@ -139,6 +139,7 @@ func (c *collector) load(ctx context.Context, amend func(*source.Batch)) error {
 		EditBatch: func(b *source.Batch) {
 			amend(b)
 			c.setIngresses(b)
+			c.setProtections(ctx, b)
 			b.GatewayAPI.Replace(c.gateways.completeAndConvert(c.namespaces))
 			c.setParameters(ctx, b)
 			b.Namespaces.Replace(slices.Collect(maps.Values(c.namespaces)))

@@ -218,6 +218,9 @@ func (e *UnrenderedSources) MayExistReason(ref model.ObjectRef) string {
 		if o.rejected {
 			return "it has an error"
 		}
+		if o.kind == "ConfigMap" && len(o.variables) > 0 {
+			return dependsOnReason(o.variables[0].variable)
+		}
 		return ""
 	}
 	if reason, ok := e.mayExistReasons[ref]; ok {
@@ -258,7 +261,9 @@ func (e *UnrenderedSources) isLikelyWrongReference(ref model.ObjectRef) bool {
 		case sameNamespace:
 			// If a root defines a Gateway in this namespace, it probably defines all Gateways there that its routes use.
 			definesGateways := ref.Kind == model.KindGateway && !o.fromOtherRoot && e.set.Root != ""
-			if isSimilar(key.name, ref.Name) || (definesGateways && !mayBeCreated) {
+			// kustomize adds a hash to the name of a generated ConfigMap, but not to the references of the Gateway API.
+			hasSuffix := ref.Kind == "ConfigMap" && strings.HasPrefix(key.name, ref.Name+"-")
+			if isSimilar(key.name, ref.Name) || hasSuffix || (definesGateways && !mayBeCreated) {
 				return true
 			}
 		case key.name == ref.Name: // the same name in another namespace

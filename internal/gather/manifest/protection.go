@@ -107,7 +107,14 @@ func (p *Protections) ofObject(ref model.ObjectRef, section string, controller C
 	for _, policy := range slices.Concat(p.policies[o.objectKey], p.policies[objectKey{o.kind, o.namespace, ""}]) {
 		selector, err := metav1.LabelSelectorAsSelector(&policy.Selector)
 		isSelected := err != nil || selector.Matches(labels.Set(o.meta.Labels))
-		if isSelected && (policy.Section == "" || policy.Section == section) {
+		if !isSelected || (policy.Section != "" && policy.Section != section) {
+			continue
+		}
+
+		// Many kinds can set limits beside their access control.
+		const maybe = facts.MayBeLimited
+		result.Limits = facts.Limits{Rate: maybe, Connections: maybe, BodySize: maybe}
+		if !policy.OnlyLimits {
 			result.Recognized = append(result.Recognized, "its "+policy.kind)
 		}
 	}
@@ -124,8 +131,10 @@ type filteredRule struct {
 	} `json:"filters"`
 }
 
-// OfFilters returns the protection that extension filters give each rule of a Gateway API route, by index.
-func (p *Protections) OfFilters(ref model.ObjectRef) map[int]facts.Protection {
+// OfFilters returns the protection that extension filters give each rule of a Gateway API route, by index. It leaves
+// out the ConfigMaps whose settings are in the rules' policies.
+func (p *Protections) OfFilters(route *model.Route) map[int]facts.Protection {
+	ref := route.Ref
 	o := p.set.byKey[objectKey{ref.Kind, ref.Namespace, ref.Name}]
 	if o == nil {
 		return nil
@@ -136,9 +145,11 @@ func (p *Protections) OfFilters(ref model.ObjectRef) map[int]facts.Protection {
 	for i, rule := range document.DecodeLenient[[]filteredRule](rules) {
 		var result facts.Protection
 		for _, filter := range rule.Filters {
-			if to := filter.ExtensionRef; to.Kind == "Middleware" {
+			switch to := filter.ExtensionRef; {
+			case to.Kind == "Middleware":
 				result.Add(p.traefik.OfMiddleware(model.ObjectName{Namespace: ref.Namespace, Name: to.Name}))
-			} else if thirdparty.SuggestsAccessControl(to.Name) || strings.Contains(to.Kind, "Auth") {
+			case to.Kind == "ConfigMap" && i < len(route.Rules) && route.Rules[i].HasProtectionFilter():
+			case to.Kind == "ConfigMap", thirdparty.SuggestsAccessControl(to.Name), strings.Contains(to.Kind, "Auth"):
 				result.Recognized = append(result.Recognized, "the filter "+to.Kind+" "+to.Name)
 			}
 		}

@@ -131,21 +131,26 @@ func rankHostAndPath(m match) precedence {
 	return r
 }
 
-func accessProtection(access *model.AccessControl) facts.Protection {
-	if access == nil {
-		return facts.Protection{}
+// policyProtection returns the access control and the limits of an Ingress or a rule.
+func policyProtection(policy *model.RoutePolicy) (p facts.Protection) {
+	p.Limits.BodySize = facts.LimitedIf(policy.MaxBody > 0)
+	if limits := policy.Limits; limits != nil {
+		p.Limits.Rate = facts.LimitedIf(limits.PerSecond > 0 || limits.PerMinute > 0)
+		p.Limits.Connections = facts.LimitedIf(limits.Connections > 0)
 	}
-	hasLogin := access.Basic != nil || access.External != nil
-	return facts.Protection{
-		Allowlist:  model.Strings(access.Allow),
-		HasLogin:   hasLogin,
-		SatisfyAny: access.SatisfyAny && hasLogin && len(access.Allow) > 0,
+
+	if access := policy.Access; access != nil {
+		p.Allowlist = model.Strings(access.Allow)
+		p.Denylist = model.Strings(access.Deny)
+		p.HasLogin = access.Basic != nil || access.External != nil
+		p.SatisfyAny = access.SatisfyAny && p.HasLogin && len(access.Allow) > 0
 	}
+	return p
 }
 
 // addRoute adds the rules of a Gateway API route, once for each listener.
 func (l *exposureLister) addRoute(route *model.Route) {
-	filters := l.protections.OfFilters(route.Ref)
+	filters := l.protections.OfFilters(route)
 	for _, parent := range route.Parents {
 		if parent.Gateway.Name == "" {
 			continue // a route of a service mesh
@@ -164,9 +169,10 @@ func (l *exposureLister) addRoute(route *model.Route) {
 
 // addRouteRule adds a rule of a route. e describes its listener.
 func (l *exposureLister) addRouteRule(e exposure, route *model.Route, rule model.RouteRule) {
-	e.isRedirect = len(rule.Backends) == 0 && rule.Problem == ""
+	isClosed := rule.Problem != "" && rule.HasProtectionFilter()
+	e.isRedirect = isClosed || (len(rule.Backends) == 0 && rule.Problem == "")
 	e.Add(l.protections.OfObject(route.Ref, rule.Name))
-	e.Add(accessProtection(rule.Policy.Access))
+	e.Add(policyProtection(rule.Policy))
 	e.HasLogin = e.HasLogin || rule.Auth != nil
 	for _, backend := range rule.Backends {
 		e.backends = append(e.backends, backend.Service)

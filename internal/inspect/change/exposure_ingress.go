@@ -204,13 +204,19 @@ func (l *exposureLister) addTraefikIngressPath(e exposure) {
 // evaluateNginxAnnotations replaces the annotations that p only recognizes with their meaning, where minato knows it.
 func (l *exposureLister) evaluateNginxAnnotations(p facts.Protection, ing *model.Ingress) facts.Protection {
 	access := ing.Policy().Access
-	evaluated := accessProtection(access)
+	evaluated := policyProtection(ing.Policy())
+	if l.protections.NginxAnnotation(ingressRef(ing), "proxy-body-size") == "" {
+		evaluated.Limits.BodySize = facts.MayBeLimited // the controller has a default
+	}
+
 	p.Recognized = slices.DeleteFunc(p.Recognized, func(name string) bool {
 		switch {
 		case strings.Contains(name, "/auth-tls-"):
 			return ing.Policy().TLS.HasClientAuth()
 		case strings.Contains(name, "/auth-"), strings.HasSuffix(name, "/satisfy"):
 			return evaluated.HasLogin
+		case strings.HasSuffix(name, "/denylist-source-range"):
+			return len(evaluated.Denylist) > 0
 		}
 		isAllowlist := strings.HasSuffix(name, "whitelist-source-range") || strings.HasSuffix(name, "allowlist-source-range")
 		return len(evaluated.Allowlist) > 0 && isAllowlist

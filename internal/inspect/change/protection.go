@@ -149,6 +149,22 @@ func listEffects(old, now *exposure) (effects []effect) {
 		effects = append(effects, effect{check.Note, model.ExposureAdded, "now also admits " + plural.List(added, 3)})
 	}
 
+	switch admitted := uncoveredRanges(old.Denylist, now.Denylist); {
+	case len(admitted) == 0:
+	case len(now.Denylist) == 0:
+		lose("its denylist", isCertain && (len(now.Allowlist) == 0 || len(old.Allowlist) > 0))
+	default:
+		effects = append(effects, effect{check.Note, model.ExposureAdded, "no longer denies " + plural.List(admitted, 3)})
+	}
+
+	if lost := lostLimits(old.Limits, now.Limits); len(lost) > 0 {
+		text := "lost its " + strings.Join(lost, ", ")
+		if !isCertain {
+			text = "may have " + text
+		}
+		effects = append(effects, effect{check.Doubtful, model.ProtectionLost, text})
+	}
+
 	switch {
 	case !old.HasLogin:
 	case !now.HasLogin && old.SatisfyAny && len(now.Allowlist) > 0: // the allowlist was enough before, too
@@ -184,16 +200,29 @@ func listEffects(old, now *exposure) (effects []effect) {
 	return effects
 }
 
+// lostLimits names the limits that certainly applied, and certainly no longer do.
+func lostLimits(old, now facts.Limits) (lost []string) {
+	compare := func(name string, before, after facts.Limit) {
+		if before == facts.Limited && after == facts.Unlimited {
+			lost = append(lost, name)
+		}
+	}
+	compare("rate limit", old.Rate, now.Rate)
+	compare("connection limit", old.Connections, now.Connections)
+	compare("body size limit", old.BodySize, now.BodySize)
+	return lost
+}
+
 // difference returns the distinct items of a that b lacks, sorted.
 func difference(a, b []string) []string {
 	sorted := slices.Compact(slices.Sorted(slices.Values(a)))
 	return slices.DeleteFunc(sorted, func(item string) bool { return slices.Contains(b, item) })
 }
 
-// uncoveredRanges returns the entries of an allowlist that the old one does not cover.
-func uncoveredRanges(ranges, old []string) []string {
-	return slices.DeleteFunc(difference(ranges, old), func(text string) bool {
-		return text == facts.NoClients || facts.AllowlistCovers(old, text)
+// uncoveredRanges returns the ranges that another list does not cover.
+func uncoveredRanges(ranges, other []string) []string {
+	return slices.DeleteFunc(difference(ranges, other), func(text string) bool {
+		return text == facts.NoClients || facts.AllowlistCovers(other, text)
 	})
 }
 

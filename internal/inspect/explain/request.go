@@ -132,7 +132,10 @@ func (h Hop) ProtocolAdvice(want AppProtocol) string {
 func ProtocolReason(d model.Finding) string { return "the protocols differ: " + d.Text }
 
 // ForbiddenReason returns the Result.Reason for a request that source ranges block.
-func ForbiddenReason(d model.Finding) string {
+func (r *Result) ForbiddenReason(d model.Finding) string {
+	if r.Gateway != nil {
+		return "the Gateway answers with error 403: " + d.Text
+	}
 	return "the Ingress proxy answers with error 403: " + d.Text
 }
 

@@ -304,7 +304,7 @@ func (e *evaluator) findingWithoutConnectFailure(connected bool) finding {
 		d := e.result.Target.SourceRangeDenial
 		return finding{
 			verdict:       explain.Refused,
-			reason:        explain.ForbiddenReason(d),
+			reason:        e.result.ForbiddenReason(d),
 			cause:         d.Text,
 			advice:        []string{d.Fix},
 			causeObserved: true,

@@ -115,6 +115,9 @@ func newGatewayRule(r route.GatewayRule) GatewayRule {
 		Backends:   []WeightedBackend{},
 		targetText: route.DescribeTarget(r.Spec),
 	}
+	if r.Spec.HasProtectionFilter() {
+		rule.targetText += " (protected by ConfigMap " + r.Spec.Policy.ProtectionConfigMap + ")"
+	}
 	for _, b := range r.Spec.Backends {
 		rule.Backends = append(rule.Backends, WeightedBackend{
 			Service: b.Service.String(),

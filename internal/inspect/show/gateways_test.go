@@ -70,3 +70,34 @@ default/edge   http       shop.example   prefix /   75% default/web:80, 25% defa
 		t.Errorf("(-want +got):\n%s", d)
 	}
 }
+
+func TestRoutesShowTheirProtection(t *testing.T) {
+	const protection = `---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: office}, data: {allowlist-source-range: 10.0.0.0/8, limit-rps: "5"}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: admin}, spec: {parentRefs: [{name: edge}],
+  rules: [{filters: [{type: ExtensionRef, extensionRef: {group: "", kind: ConfigMap, name: office}}],
+    backendRefs: [{name: web, port: 80}]}]}}
+`
+	var objects file.Objects
+	if err := objects.Parse("objects", []byte(gatewayObjects+protection)); err != nil {
+		t.Fatal(err)
+	}
+	b := source.NewBuilder()
+	objects.Populate(b)
+	s := b.Current().ForNode(&model.Node{Name: "node1"})
+
+	for only, want := range map[model.ServiceName]string{
+		{}:          "protect with ConfigMap office: allow=10.0.0.0/8 limit=5/s",
+		name("web"): "default/web:80 (protected by ConfigMap office)",
+	} {
+		v, err := show.NewView("routes", show.World{Snapshot: s, RoutePlan: route.New(s)}, only)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var out strings.Builder
+		if err := v.WriteText(&out); err != nil || !strings.Contains(out.String(), want) {
+			t.Errorf("want %q, got %v and\n%s", want, err, out.String())
+		}
+	}
+}

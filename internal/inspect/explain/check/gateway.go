@@ -223,7 +223,7 @@ func (c gatewayCheck) checkRule(r *model.Route, index int, managed bool) {
 	}
 
 	switch {
-	case rule.Problem != "" && managed:
+	case rule.Problem != "" && (managed || rule.HasProtectionFilter()):
 		addFinding(model.RuleInvalid, Broken, field, fmt.Sprintf("rules[%d] cannot be applied: %s", index, rule.Problem))
 	case rule.Problem != "":
 		c.addUnchecked(fmt.Sprintf("rules[%d] of %s, which minato could not apply: %s", index, r.Ref, rule.Problem))

@@ -103,6 +103,9 @@ func (t *trace) checkAccess(rule *table.Rule) {
 		Text: fmt.Sprintf("the source ranges of %s seem to keep the client out: %s", rule.Source, listsText),
 		Fix:  "allow that address in the annotations of " + rule.Source.String(),
 	}
+	if name := rule.Policy.ProtectionConfigMap; name != "" {
+		finding.Fix = fmt.Sprintf("allow that address in ConfigMap %s/%s", rule.Source.Namespace, name)
+	}
 	if len(access.Allow)+len(access.Deny) == 0 {
 		listsText = ""
 	}
@@ -147,7 +150,7 @@ func (t *trace) checkAccess(rule *table.Rule) {
 		r.Notef("if the client is a proxy itself, the address in its header counts instead")
 	}
 
-	r.Refuse(model.SourceDenied, "%s", explain.ForbiddenReason(finding))
+	r.Refuse(model.SourceDenied, "%s", r.ForbiddenReason(finding))
 	r.Advise("%s", finding.Fix)
 	r.SetRootCause(finding)
 }

@@ -105,6 +105,9 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 
 	gt.checkCertificate()
 	gt.applyRule(match, node)
+	if match.Rule != nil && match.Rule.Spec.Policy.RestrictsAccess() {
+		t.checkAccess(match.Rule.Rule)
+	}
 	if match.Rule != nil {
 		matched := gt.conditions.API.Route(match.Rule.Source)
 		gt.checkRouteStatus(matched)
@@ -244,7 +247,7 @@ func (gt gatewayTrace) applyRule(match route.GatewayExplanation, node string) {
 		r.Deliver("the Gateway redirects to %s with status %d (%s)", match.Location,
 			match.Rule.Spec.Policy.Redirect.Status, match.Rule.Name())
 		r.Advise("explain %s to follow the redirect", match.Location)
-	case match.Rule.Spec.Problem != "" && !gt.conditions.IsManaged(gt.gateway):
+	case match.Rule.Spec.Problem != "" && !gt.conditions.IsManaged(gt.gateway) && !match.Rule.Spec.HasProtectionFilter():
 		r.Deliver("the Gateway's controller decides what %s does", match.Rule.Name())
 		r.AddDoubtWithoutAdvice(model.RuleInvalid.Finding("minato could not apply that rule: "+match.Failure,
 			"check that the controller supports the rule"))
@@ -253,6 +256,8 @@ func (gt gatewayTrace) applyRule(match route.GatewayExplanation, node string) {
 		if spec := match.Rule.Spec; spec.Problem == "" && gt.RoutePlan(node).AuthFailure(spec) != "" {
 			r.Code = model.AuthUnreachable
 			r.Advise("`minato explain %s.%s:%d` says why", spec.Auth.Service.Name, spec.Auth.Service.Namespace, spec.Auth.Port)
+		} else if spec.HasProtectionFilter() {
+			r.Advise("correct the rule in %s, or its ConfigMap %s", match.Rule.Source, spec.Policy.ProtectionConfigMap)
 		} else {
 			r.Advise("correct the rule in %s", match.Rule.Source)
 		}
