@@ -108,6 +108,26 @@ func (r *RouteRule) HasProtectionFilter() bool {
 	return r.Policy != nil && r.Policy.ProtectionConfigMap != ""
 }
 
+// IsProtected reports whether the rule has access control or limits, or is closed.
+func (r RouteRule) IsProtected() bool {
+	return r.Problem != "" || r.Policy.RestrictsAccess() || r.HasProtectionFilter()
+}
+
+// QuarantinedRules returns rules that match the same requests as the given ones, and fail all of them. They replace the
+// rules of a route that minato cannot process, so that no request falls through to a route without protection.
+func QuarantinedRules(rules []RouteRule) []RouteRule {
+	closed := make([]RouteRule, len(rules))
+	for i, rule := range rules {
+		closed[i] = RouteRule{
+			Name:    rule.Name,
+			Matches: rule.Matches,
+			Policy:  DefaultRoutePolicy,
+			Problem: "the route is set aside",
+		}
+	}
+	return closed
+}
+
 // ReasonInvalidProtection is the reason of a route's ResolvedRefs condition if the ConfigMap that protects one of its
 // rules, or the Secret with the passwords, is missing or invalid.
 const ReasonInvalidProtection = "InvalidProtection"

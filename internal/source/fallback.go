@@ -8,8 +8,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"minato/internal/model"
+	"minato/internal/source/gateway"
 	"minato/internal/source/ingress"
 	"minato/internal/source/metallb"
 	"minato/internal/source/nginx"
@@ -30,6 +32,7 @@ const (
 	fallbackCloseHosts = "its hosts answer 503"
 	fallbackCloseAuth  = "the Ingresses that use its passwords answer 503, and the routes 500"
 	fallbackCloseRules = "its last good version stays in force, but the rules that it protects answer 500"
+	fallbackCloseRoute = "its rules answer 500"
 	fallbackCloseClass = "the Ingresses that it may protect answer 503"
 )
 
@@ -71,6 +74,11 @@ func kindSpecificFallback(obj metav1.Object, last any, hasLast bool) (fallback a
 		}
 	case *PasswordSecret: // the old version could admit a user who has been removed
 		return MissingPasswordSecret(name, errQuarantined), fallbackCloseAuth
+	case *gateway.Object: // the old version of a route could lack a new filter
+		closed := last.FailClosed()
+		if closed != nil && gateway.MayHaveProtection(obj.(*unstructured.Unstructured)) {
+			return closed, fallbackCloseRoute
+		}
 	case *GatewayConfigMap:
 		if !hasLast {
 			return MissingCAConfigMap(name, errQuarantined), description
@@ -242,9 +250,8 @@ func fallbacksForPart(part model.SnapshotPart, newest, lastGood *model.Snapshot)
 		}
 		return candidates
 
-	case model.GatewayPart: // remove the object, because its last good version may rely on a deleted ReferenceGrant
-		removePart := func(e *model.Editor) { e.CopyParts(model.EmptySnapshot(), part) }
-		return []fallback{{apply: removePart, description: fallbackNoEffect}}
+	case model.GatewayPart:
+		return gatewayFallbacks(part, newest)
 
 	case model.NodePart:
 		if node := newest.NodeByName(part.Name.Name); node != nil && lastGood.NodeByName(node.Name) == nil {
@@ -253,4 +260,24 @@ func fallbacksForPart(part model.SnapshotPart, newest, lastGood *model.Snapshot)
 		}
 	}
 	return nil
+}
+
+// gatewayFallbacks is fallbacksForPart for a Gateway or route. A protected route fails closed. Any other object is
+// removed, because its last good version may rely on a deleted ReferenceGrant.
+func gatewayFallbacks(part model.SnapshotPart, newest *model.Snapshot) []fallback {
+	removePart := func(e *model.Editor) { e.CopyParts(model.EmptySnapshot(), part) }
+	remove := fallback{apply: removePart, description: fallbackNoEffect}
+
+	route := newest.GatewayAPI.Route(model.ObjectRef{Kind: part.ObjectKind, ObjectName: part.Name})
+	if route == nil || !slices.ContainsFunc(route.Rules, model.RouteRule.IsProtected) {
+		return []fallback{remove}
+	}
+
+	closed := *route
+	closed.Rules = model.QuarantinedRules(route.Rules)
+	closeRoute := func(e *model.Editor) {
+		api := e.GatewayAPI()
+		api.Routes = api.Routes.Set(closed.Ref, &closed)
+	}
+	return []fallback{{apply: closeRoute, description: fallbackCloseRoute}, remove}
 }

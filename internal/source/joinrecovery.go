@@ -94,11 +94,15 @@ func (j *joiner) quarantinedObjects() (objects []model.QuarantinedObject) {
 		}
 	}
 
-	for o, failure := range j.gateways.Failures {
+	for failure := range j.gateways.Failures() {
+		description := fallbackNoEffect
+		if failure.Closed {
+			description = fallbackCloseRoute
+		}
 		objects = append(objects, model.QuarantinedObject{
-			Object:   gatewayEventRef(o),
-			Fallback: fallbackNoEffect,
-			Failure:  panicError("look up what it refers to", failure).Error(),
+			Object:   gatewayEventRef(failure.Object),
+			Fallback: description,
+			Failure:  panicError("look up what it refers to", failure.Panic).Error(),
 		})
 	}
 

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"iter"
 	"maps"
 	"reflect"
 	"slices"
@@ -62,8 +63,8 @@ type Graph struct {
 	interned        internedRouteValues
 
 	changedStatuses map[model.ObjectRef]*model.ReportedStatus // since the last Commit; nil means deleted
-	changedWatches  map[model.ObjectRef]struct{}              // ConfigMaps and password Secrets whose dependents have changed
-	panics          map[*vertex]*guard.PanicError
+	changedWatches  map[model.ObjectRef]struct{}              // the objects to check; see markUsageChanged
+	panics          map[*vertex]Failure
 }
 
 // vertex is an object in the Graph, together with the results of resolving it.
@@ -116,7 +117,7 @@ func NewGraph() *Graph {
 		groupMembers:    multimap[model.ObjectRef, *vertex]{},
 		changedStatuses: map[model.ObjectRef]*model.ReportedStatus{},
 		changedWatches:  map[model.ObjectRef]struct{}{},
-		panics:          map[*vertex]*guard.PanicError{},
+		panics:          map[*vertex]Failure{},
 	}
 }
 
@@ -309,7 +310,8 @@ func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 }
 
 // resolveObject resolves one object and replaces its recorded dependencies. If that panics, the object is removed from
-// the snapshot. Keeping the last version would be unsafe, because it may rely on a revoked ReferenceGrant.
+// the snapshot, or fails closed if it is a protected route. Keeping the last version would be unsafe, because it may
+// rely on a revoked ReferenceGrant.
 func (g *Graph) resolveObject(j *resolveJob) {
 	v := j.vertex
 	for _, ref := range v.dependencies {
@@ -321,8 +323,11 @@ func (g *Graph) resolveObject(j *resolveJob) {
 
 	failure := guard.Run(func() { j.run(!v.deleted) })
 	if failure != nil {
-		g.panics[v] = failure
-		j.run(false) // remove the object from the snapshot
+		closed := j.commitClosedRoute()
+		if !closed {
+			j.run(false) // remove the object from the snapshot
+		}
+		g.panics[v] = Failure{Object: &v.spec.ObjectMeta, Panic: failure, Closed: closed}
 	}
 
 	v.dependencies = g.interned.dependencies.intern(v.dependencies)
@@ -331,14 +336,8 @@ func (g *Graph) resolveObject(j *resolveJob) {
 	}
 }
 
-// Failures calls yield for each object that caused a panic while it was resolved.
-func (g *Graph) Failures(yield func(*model.ObjectMeta, *guard.PanicError) bool) {
-	for v, failure := range g.panics {
-		if !yield(&v.spec.ObjectMeta, failure) {
-			return
-		}
-	}
-}
+// Failures iterates over the objects that caused a panic while they were resolved.
+func (g *Graph) Failures() iter.Seq[Failure] { return maps.Values(g.panics) }
 
 // putIfChanged stores v under key unless m already has an equal value, so that unchanged objects keep their pointers.
 // A nil v deletes the key.

@@ -1,0 +1,63 @@
+package gateway
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	v1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"minato/internal/model"
+	"minato/internal/sys/guard"
+)
+
+// MayHaveProtection reports whether an object may have a filter that restricts access. It is used after converting the
+// object has panicked, so it does not rely on the structure of the spec.
+func MayHaveProtection(u *unstructured.Unstructured) bool {
+	text := fmt.Sprint(u.Object["spec"])
+	return strings.Contains(text, string(v1.HTTPRouteFilterExtensionRef)) ||
+		strings.Contains(text, string(v1.HTTPRouteFilterExternalAuth))
+}
+
+// FailClosed returns a version of a route whose rules fail all their requests. It returns nil if o is nil or no route.
+func (o *Object) FailClosed() *Object {
+	if o == nil || o.route == nil {
+		return nil
+	}
+
+	route := *o.route
+	route.rules = model.QuarantinedRules(route.rules)
+	route.findings = new(findings)
+	for i := range route.rules {
+		rule := &route.rules[i]
+		failure := problemf(v1.RouteReasonUnsupportedValue, "%s", rule.Problem)
+		route.findings.droppedRules.add(ruleProblem(i, rule, failure))
+	}
+
+	closed := *o.spec
+	closed.route = &route
+	return &Object{spec: &closed, reportedStatus: o.reportedStatus}
+}
+
+// Failure describes a panic while an object was resolved.
+type Failure struct {
+	Object *model.ObjectMeta
+	Panic  *guard.PanicError
+	Closed bool // the object is a route that fails closed; otherwise it is missing from the snapshot
+}
+
+// commitClosedRoute writes a version of a protected route that fails closed to the snapshot. It returns false for any
+// other object, and if that panics too.
+func (j *resolveJob) commitClosedRoute() bool {
+	if j.deleted || j.route == nil || !slices.ContainsFunc(j.route.rules, model.RouteRule.IsProtected) {
+		return false
+	}
+
+	// Keep the real version in the Graph, so that the next change tries it again.
+	original := j.Object
+	defer func() { j.Object = original }()
+
+	j.Object = original.FailClosed()
+	return guard.Run(func() { j.run(true) }) == nil
+}
