@@ -12,7 +12,11 @@ import (
 // RoutePolicy says how the HTTP proxy handles the requests of a route, apart from choosing a backend. The zero value
 // forwards them unchanged. Unused features are nil or empty, and add no cost to a request.
 type RoutePolicy struct {
-	HTTPSRedirect  HTTPSRedirect
+	// The fields of one byte are together, which keeps the struct in a smaller size class of the allocator.
+	HTTPSRedirect     HTTPSRedirect
+	SkipAccessLog     bool // keeps the requests out of the access log
+	PassBackendErrors bool // error responses of backends reach the client unchanged
+
 	AppRoot        string          // requests for "/" are redirected to this path
 	StaticResponse *StaticResponse // if set, the proxy responds instead of a backend
 	Redirect       *Redirect       // if set, the proxy redirects instead of forwarding
@@ -26,9 +30,7 @@ type RoutePolicy struct {
 	// ResponseRate limits a response to this many bytes per second, after its first ResponseRateAfter bytes. 0 means no
 	// limit.
 	ResponseRate, ResponseRateAfter int
-	// SkipAccessLog keeps the requests out of the access log.
-	SkipAccessLog bool
-	ProxyOptions  ProxyOptions
+	ProxyOptions                    ProxyOptions
 
 	Rewrite          Template      // path sent to the backend; may use the route's capture groups; empty keeps the path
 	RewriteQuery     Template      // query sent to the backend, with a leading "?"; empty keeps the query
@@ -44,8 +46,7 @@ type RoutePolicy struct {
 	DefaultBackend IngressBackend
 	CustomErrors   []int
 	// ErrorRedirects maps an HTTP status to the response that replaces the proxy's own error page.
-	ErrorRedirects    map[int]*StaticResponse
-	PassBackendErrors bool // error responses of backends reach the client unchanged
+	ErrorRedirects map[int]*StaticResponse
 
 	Affinity    *CookieAffinity
 	HashBy      Template     // requests for which this expands to the same value go to the same backend
