@@ -15,5 +15,8 @@
 //
 // dropped.yaml and dropped.txt work in the same way. They show which routes Traefik drops, for `explain --all`.
 //
+// protection.txt records how the Middlewares in protection-traefik.yaml answer. minato's proxy must answer in the same
+// way with the ConfigMaps in protection-minato.yaml; protection_test.go lists the differences.
+//
 // With -test.v, the test prints Traefik's log, which says why a route was dropped.
 package traefikoracle

@@ -47,6 +47,18 @@ var traefikSettings = []string{
 }
 
 func TestRecord(t *testing.T) {
+	requireTraefik(t)
+
+	version := startTraefik(t, serveAPI(t, loadCluster(t, readManifests(t))))
+	client := entryPointClient()
+	waitForRoutes(t, client, "http://shop.example.com/", "https://shop.example.com/")
+
+	record(t, client, version, recordingFile)
+	record(t, client, version, droppedFile)
+}
+
+// requireTraefik skips the test without a Traefik binary, and fails it if Traefik could reach a network.
+func requireTraefik(t *testing.T) {
 	if *original == "" {
 		t.Skip("recording needs a Traefik binary; pass -original PATH as shown in doc.go")
 	}
@@ -55,13 +67,6 @@ func TestRecord(t *testing.T) {
 	if len(interfaces) != 1 || interfaces[0].Name != "lo" || interfaces[0].Flags&net.FlagUp == 0 {
 		t.Fatal("lo is down or is not the only interface; run the test with `unshare -n` as shown in doc.go")
 	}
-
-	version := startTraefik(t, serveAPI(t, loadCluster(t)))
-	client := entryPointClient()
-	waitForRoutes(t, client)
-
-	record(t, client, version, recordingFile)
-	record(t, client, version, droppedFile)
 }
 
 // record requests the URLs in a file, and rewrites the file with the answers.
@@ -114,9 +119,9 @@ func readManifests(t *testing.T) string {
 }
 
 // loadCluster returns the objects as JSON, keyed by their resource, such as "services". It also starts the backends.
-func loadCluster(t *testing.T) map[string][]string {
+func loadCluster(t *testing.T, manifests string) map[string][]string {
 	resources, kinds := map[string][]string{}, map[string][]resource{}
-	for document := range strings.SplitSeq(readManifests(t), "\n---\n") {
+	for document := range strings.SplitSeq(manifests, "\n---\n") {
 		object, err := yaml.YAMLToJSONStrict([]byte(document))
 		failOn(t, "parse "+document, err)
 		var m resource
@@ -231,10 +236,10 @@ func entryPointClient() *http.Client {
 	}
 }
 
-// waitForRoutes probes only one route, because Traefik applies all IngressRoutes at once to an entry point.
-func waitForRoutes(t *testing.T, client *http.Client) {
+// waitForRoutes needs only one URL for each entry point, because Traefik applies all IngressRoutes to it at once.
+func waitForRoutes(t *testing.T, client *http.Client, urls ...string) {
 	deadline := time.Now().Add(30 * time.Second)
-	for _, url := range []string{"http://shop.example.com/", "https://shop.example.com/"} {
+	for _, url := range urls {
 		for {
 			status, _, err := sendRequest(client, url)
 			if status == http.StatusOK {
