@@ -116,7 +116,7 @@ func TestARedirectComesAfterAllChecks(t *testing.T) {
 		usersSecret, configMap("c", needsPassword+", proxy-body-size: '1', limit-rpm: '1', limit-burst-multiplier: '2'"))
 
 	begins(t, "no password", s.statuses("/"), "401")
-	begins(t, "a large body", s.raw("POST / HTTP/1.0\r\n"+login("ada:secret")+"Content-Length: 2\r\n\r\nab")[9:], "413")
+	begins(t, "a large body", s.raw("POST / HTTP/1.0\r\n" + login("ada:secret") + "Content-Length: 2\r\n\r\nab")[9:], "413")
 	begins(t, "the password", s.statuses("/ /", basicHeader("ada:secret")), "302 429")
 }
 

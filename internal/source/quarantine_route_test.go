@@ -6,7 +6,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"sigs.k8s.io/yaml"
 
 	"minato/internal/model"
 	"minato/internal/source"
@@ -15,6 +14,12 @@ import (
 )
 
 const protectionFilter = "{type: ExtensionRef, extensionRef: {group: '', kind: ConfigMap, name: p}}"
+
+const gatewayClassManifest = `{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: c},
+  spec: {controllerName: minato.io/gateway}}`
+
+const gatewayManifest = `{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: g},
+  spec: {gatewayClassName: c, listeners: [{name: l, port: 80, protocol: HTTP}]}}`
 
 func routeWithFilters(filters string) string {
 	return `{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {namespace: default, name: r},
@@ -25,13 +30,7 @@ func routeWithFilters(filters string) string {
 func populateRoute(t *testing.T, b *source.Builder, filters string) {
 	t.Helper()
 	var objects file.Objects
-	err := objects.Parse("cluster", []byte(routeWithFilters(filters)+`
----
-{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: c},
-  spec: {controllerName: minato.io/gateway}}
----
-{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: g},
-  spec: {gatewayClassName: c, listeners: [{name: l, port: 80, protocol: HTTP}]}}
+	err := objects.Parse("cluster", []byte(routeWithFilters(filters)+"\n---\n"+gatewayClassManifest+"\n---\n"+gatewayManifest+`
 ---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: p}, data: {auth-type: basic, auth-secret: users}}
 ---
@@ -59,10 +58,7 @@ func routeState(s *model.Snapshot) string {
 
 func TestAQuarantinedObjectNeverOpensARoute(t *testing.T) {
 	unreadRoute := func(filters string) func(*source.Builder) {
-		u := new(unstructured.Unstructured)
-		if err := yaml.Unmarshal([]byte(routeWithFilters(filters)), &u.Object); err != nil {
-			t.Fatal(err)
-		}
+		u := parseUnstructured(t, routeWithFilters(filters))
 		return func(b *source.Builder) {
 			conversion := source.Convert(u, panics[*unstructured.Unstructured, *gateway.Object])
 			b.Update(func(b *source.Batch) { source.Store(b, b.GatewayAPI[model.KindHTTPRoute], conversion) })

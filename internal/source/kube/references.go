@@ -69,9 +69,31 @@ func (w *watcher) watchReferenced(ctx context.Context, b *source.Builder, in sou
 // watchByName watches one object of an Input until ctx is canceled.
 func (w *watcher) watchByName(ctx context.Context, in source.Input, name model.ObjectName) {
 	in.Query = source.QueryByName(name)
+	in.Converter = cancelableConverter{Converter: in.Converter, ctx: ctx}
 	store := newReflectorStore(w.queue, in)
 	store.watchedName = name
 
 	// There may be thousands of these watches, so they keep the longer default backoff of client-go.
 	w.newReflector(store, nil).RunWithContext(ctx)
+}
+
+// cancelableConverter stores nothing once its watch is canceled. A late event would otherwise restore an object that
+// nothing watches any longer, and the next reference would briefly get its outdated passwords or allowlist.
+type cancelableConverter struct {
+	source.Converter
+	ctx context.Context
+}
+
+func (c cancelableConverter) Store(b *source.Batch, obj source.Converted) {
+	if c.ctx.Err() == nil {
+		c.Converter.Store(b, obj)
+	}
+}
+
+func (c cancelableConverter) StoreResponse(
+	b *source.Batch, name model.ObjectName, objects []source.Converted, readErr error,
+) {
+	if c.ctx.Err() == nil {
+		c.Converter.StoreResponse(b, name, objects, readErr)
+	}
 }
