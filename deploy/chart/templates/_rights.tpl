@@ -21,10 +21,10 @@
   resources: [ingresses/status] # holds the address at which an Ingress is served
   verbs: [patch]
 - apiGroups: [""]
-  resources: [secrets] # TLS certificates, and those that Ingresses name; a right cannot be limited to them
+  resources: [secrets] # TLS certificates, and those that Ingresses and routes name; a right cannot be limited to them
   verbs: [list, watch]
 - apiGroups: [""]
-  resources: [configmaps] # those that Ingresses name, and those of an ingress-nginx whose class is taken over
+  resources: [configmaps] # those that Ingresses and routes name, and those of a replaced ingress-nginx
   verbs: [list, watch]
 {{- end -}}
 
