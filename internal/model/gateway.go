@@ -322,12 +322,22 @@ type Listener struct {
 	Certificates     []*Certificate
 	ClientValidation *ClientValidation // ListenHTTPS only; nil if clients need no certificate
 	TLSOptions       TLSOptions        // from the Gateway's parameters
+	Auth             []ListenerAuth    // the ExternalAuth filters, all of which must allow a request
 	RouteKinds       []string          // the kinds of routes that may attach
 	Valid            bool              // the listener serves its routes
 	// MissingCertificate is true if the listener is invalid only because it lacks a certificate. Its port then stays in
 	// the Gateway's Service, so that open connections survive.
 	MissingCertificate bool
 	Conditions         Conditions
+}
+
+// ListenerAuth is an ExternalAuth filter of a listener. It runs before a route is chosen.
+type ListenerAuth struct {
+	Server   RouteBackend // if it has a Problem, all requests get status 500
+	Settings *ExternalAuth
+	// IdentityHeader must be in the server's response, in addition to status 200. It is empty if the listener is invalid,
+	// or belongs to another controller.
+	IdentityHeader string
 }
 
 // ClientValidation configures the verification of client certificates on a listener.

@@ -47,6 +47,14 @@ func (g *GatewayAPI) writeListeners(b *strings.Builder, listeners []*Listener) {
 	for _, l := range listeners {
 		routes, _ := g.AttachedRoutes.Get(l.Ref)
 		fmt.Fprintf(b, "  listener %s kinds=%v routes=%d%s\n", l.Ref.Name, l.RouteKinds, routes, l.Conditions.formatSummary())
+		for _, auth := range l.Auth {
+			server := auth.Server
+			fmt.Fprintf(b, "    auth %s:%d protocol=%s", server.Service, server.Port, server.Upstream.Protocol)
+			if server.Problem != nil {
+				fmt.Fprintf(b, " invalid: %s", server.Problem.Text)
+			}
+			b.WriteByte('\n')
+		}
 	}
 }
 

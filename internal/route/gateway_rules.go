@@ -236,6 +236,23 @@ func describeProtection(policy *model.RoutePolicy) string {
 	return "protect with ConfigMap " + policy.ProtectionConfigMap + model.PrefixIfNotEmpty(": ", settings)
 }
 
+// DescribeListenerFilters describes what a listener does to its requests before it chooses a rule.
+func DescribeListenerFilters(listener *model.Listener) []string {
+	var filters []string
+	for _, auth := range listener.Auth {
+		text := fmt.Sprintf("on listener %s: let in only the requests that %s allows", listener.Ref.Name,
+			BackendName(auth.Server))
+		if auth.IdentityHeader != "" {
+			text += " with the header " + auth.IdentityHeader
+		}
+		if auth.Server.Problem != nil {
+			text += ", but it cannot be asked: " + auth.Server.Problem.Text
+		}
+		filters = append(filters, text)
+	}
+	return filters
+}
+
 func describeMirror(mirror model.RouteMirror) string {
 	text := "mirror to " + BackendName(mirror.Backend)
 	if mirror.Weight < mirror.WeightTotal {
@@ -339,6 +356,9 @@ func writeListener(b *strings.Builder, gw *model.Gateway, listener ListenerRules
 		fmt.Fprintf(b, " is invalid: %s", cause.Message)
 	}
 	b.WriteByte('\n')
+	for _, filter := range DescribeListenerFilters(listener.Listener) {
+		fmt.Fprintf(b, "    %s\n", filter)
+	}
 
 	proxied := listener.Protocol.IsProxied()
 	for i, rule := range listener.Rules {

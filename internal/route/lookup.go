@@ -19,6 +19,16 @@ func (p *Plan) Lookup(req table.Request, vars table.Variables) table.Result {
 	return result
 }
 
+// ListenerAuth returns the checks that a request to a Gateway must pass before Lookup. During an update, a listener
+// that gains ExternalAuth has it at once, and any other keeps its checks.
+func (p *Plan) ListenerAuth(req table.Request) []table.ListenerAuth {
+	checks := p.Port(req.Port).ListenerAuth(req)
+	if len(checks) == 0 && p.upcoming != nil {
+		return p.upcoming.Port(req.Port).ListenerAuth(req)
+	}
+	return checks
+}
+
 // PassthroughRule returns the TLS passthrough rule for a server name, or nil if the proxy terminates TLS.
 func (p *Plan) PassthroughRule(port uint16, sni string) *table.Rule {
 	rule := p.Port(port).PassthroughRule(sni)

@@ -76,7 +76,16 @@ func TestBaseReportsOnlyWhatAChangeDoes(t *testing.T) {
 		badPort  = "{name: b, port: 81, targetPort: none}"
 		database = "---\n{apiVersion: example.org/v1, kind: Database, metadata: {name: db}}\n"
 		quiet    = "new: 0 broken, 0 warnings"
+
+		listenerSet = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge}, spec: " +
+			"{gatewayClassName: minato, allowedListeners: {namespaces: {from: Same}}, listeners: [{name: a, port: 1, protocol: TCP}]}}\n" +
+			"---\n{apiVersion: gateway.networking.k8s.io/v1, kind: ListenerSet, metadata: {name: s}, spec: " +
+			"{parentRef: {name: edge}, listeners: [{name: http, port: 80, protocol: HTTP}]}}\n" +
+			"---\n{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: shop}, spec: {parentRefs: " +
+			"[{kind: ListenerSet, name: s}], hostnames: [shop.example.org], rules: [{backendRefs: [{name: web, port: 80}]}]}}\n"
 	)
+	withLogin := strings.NewReplacer("protocol: HTTP}", "protocol: HTTP, filters: {requests: [{type: ExternalAuth, externalAuth: "+
+		"{protocol: HTTP, backendRef: {name: web, port: 80}, http: {allowedResponseHeaders: [X-User]}}}]}}").Replace
 	shop := shopManifests
 	edit := func(pairs ...string) string { return strings.NewReplacer(pairs...).Replace(shop) }
 	withRanges := func(ranges string) string {
@@ -128,6 +137,12 @@ func TestBaseReportsOnlyWhatAChangeDoes(t *testing.T) {
 		{"an allowlist moves to Traefik", shop + shopIngress(allowlist, ""),
 			shop + traefik + fmt.Sprintf(middleware, "ipAllowList: {sourceRange: [10.9.0.0/16]}"), 0, quiet},
 		{"a route leaves its HTTPS listener", shop + fmt.Sprintf(gateway, "https"), shop + fmt.Sprintf(gateway, "http"), 3, "lost TLS"},
+		{"a listener loses its login", shop + withLogin(fmt.Sprintf(gateway, "http")), shop + fmt.Sprintf(gateway, "http"), 3,
+			"lost its login"},
+		{"a route leaves the listener with the login", shop + withLogin(fmt.Sprintf(gateway, "http")),
+			shop + withLogin(fmt.Sprintf(gateway, "https")), 3, "lost its login"},
+		{"a ListenerSet loses its login", shop + withLogin(listenerSet), shop + listenerSet, 3, "lost its login"},
+		{"a listener keeps its login", shop + withLogin(listenerSet), shop + withLogin(listenerSet) + operated, 0, quiet},
 		{"a route loses its policy", shop + fmt.Sprintf(gateway, "https") + login, shop + fmt.Sprintf(gateway, "https"), 6,
 			"its SecurityPolicy"},
 		{"a policy shuts out replicas", shop + cartManifest, shop + cartManifest + fmt.Sprintf(policy, "cart"), 0,

@@ -222,6 +222,10 @@ func (g *gatewayObjects) assumeReferenceGrants(from model.ObjectRef) {
 		for _, secret := range l.nestedObject("tls").objectList("certificateRefs") {
 			assume(secret.asObjectRef("Secret", from.Namespace), secret.stringField("group"))
 		}
+		for _, f := range l.nestedObject("filters").objectList("requests") {
+			server := f.nestedObject("externalAuth", "backendRef")
+			assume(server.asObjectRef("Service", from.Namespace), server.stringField("group"))
+		}
 	}
 
 	for _, rule := range g.spec(from).objectList("rules") {

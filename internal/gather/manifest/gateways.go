@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/source/gateway"
+	"minato/internal/text/legacyroute"
 )
 
 // gatewayKind describes a kind of the Gateway API. All versions are decoded as v1, which has every field of the older
@@ -75,8 +77,24 @@ func (s *Set) readGatewayAPI(o *object) {
 		k.apiVersion = o.apiVersion
 	}
 
+	o.json = translateLegacyRoute(o.json)
 	s.decodeBuiltIn(o, k.builtInKind)
 	s.addObject(o)
+}
+
+// translateLegacyRoute renames the fields of Gateway API 1.6 in a route, because the types of 1.7 would call them
+// unknown. It returns any other object unchanged.
+func translateLegacyRoute(text []byte) []byte {
+	var fields legacyroute.Object
+	if !bytes.Contains(text, []byte(`"sessionPersistence"`)) || json.Unmarshal(text, &fields) != nil {
+		return text
+	}
+
+	if spec, ok := fields["spec"].(legacyroute.Object); ok {
+		fields["spec"] = legacyroute.Translate(spec)
+	}
+	translated, _ := json.Marshal(fields) // cannot fail: the value was decoded from JSON
+	return translated
 }
 
 // addGatewayAPI adds a Gateway API object to Objects in unstructured form, without its status. For a route, it also

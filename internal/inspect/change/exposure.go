@@ -243,6 +243,9 @@ func (l *exposureLister) describeListeners(parent model.RouteParent) (listeners 
 		e.Allowlist = model.Strings(gateway.SourceRanges)
 		e.Add(l.protections.OfObject(gateway.Ref, attachment.Listener.Name))
 
+		hasLogin := func(a *model.Listener) bool { return a.Ref == attachment.Listener && len(a.Auth) > 0 }
+		e.Add(facts.Protection{HasLogin: slices.ContainsFunc(gateway.AllListeners(), hasLogin)})
+
 		// The Gateway lacks the listeners of a ListenerSet.
 		i := slices.IndexFunc(gateway.Listeners, func(a *model.Listener) bool { return a.Ref == attachment.Listener })
 		if i >= 0 {

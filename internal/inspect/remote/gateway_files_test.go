@@ -45,6 +45,10 @@ func TestGatewaysInManifests(t *testing.T) {
 	alias := document("v1", "Service", "api",
 		"type: ExternalName, externalName: gateway-edge-7506d366.default.svc.cluster.local")
 	caller := document("v1", "Pod", "caller", "containers: [{env: [{name: API_URL, value: 'http://api:80'}]}]")
+	listenerAuth := func(class, server, headers string) string {
+		return shop + gateway("edge", class, plain+", filters: {requests: [{type: ExternalAuth, externalAuth: {protocol: "+
+			"HTTP, backendRef: {name: "+server+"}, http: {allowedResponseHeaders: ["+headers+"]}}}]}")
+	}
 	api, fromLAN := explain.Query{To: "http://api/"}, explain.Query{To: http.To, From: explain.FromLAN}
 	for _, c := range []struct {
 		name, manifests string
@@ -102,6 +106,22 @@ func TestGatewaysInManifests(t *testing.T) {
 		{"a field with an unsigned number", gateway("edge", "minato", plain) + web + route("shop", "name: edge", toWeb+
 			", filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP, http: {}, forwardBody: {maxSize: 10}, "+
 			"backendRef: {name: web, port: 80}}}]"), all, []string{"1 route: 0 broken"}},
+		{"a login on the listener", listenerAuth("minato", "web, port: 80", "X-User"), http, []string{"delivered: ",
+			"on listener l: let in only the requests that default/web:80 allows with the header X-User", "must log in"}},
+		{"its server lacks the port", listenerAuth("minato", "web, port: 81", "X-User"), http,
+			[]string{"refused: ", "error 500", "has no TCP port 81"}},
+		{"the same for --all", listenerAuth("minato", "web, port: 81", "X-User"), all,
+			[]string{"1 broken", "the requests of listener l get error 500"}},
+		{"it names no header", listenerAuth("minato", "web, port: 80", ""), all, []string{"1 broken", "/robots.txt"}},
+		{"which another controller does not need", listenerAuth("vendor", "web, port: 80", ""), http,
+			[]string{"delivered: ", "must log in"}},
+		{"sessions of both API versions", gateway("edge", "minato", plain) + web +
+			route("old", "name: edge", "sessionPersistence: {sessionName: old, cookieConfig: {}}, "+toWeb) +
+			route("new", "name: edge", "sessionPersistence: {cookie: {name: new}}, "+toWeb), all,
+			[]string{"2 routes: 0 broken, 0 warnings"}},
+		{"the old name is read", gateway("edge", "minato", plain) + web +
+			route("old", "name: edge", "sessionPersistence: {sessionName: 'a b'}, "+toWeb), all,
+			[]string{"1 broken", `"a b" in sessionPersistence cannot be the name of a cookie`}},
 		{"its own controller enforces it", edge + shop + login, all, []string{"0 broken", "protects is closed"}},
 		{"the same with one target", edge + shop + document("a.example/v1", "Limit", "l",
 			"targetRef: {group: gateway.networking.k8s.io, kind: Gateway, name: edge}"), http,

@@ -29,6 +29,7 @@ type Listener struct {
 	Protocol    string        `json:"protocol"`
 	Hostname    string        `json:"hostname,omitempty"`
 	Problem     string        `json:"problem,omitempty"` // why the listener is invalid
+	Filters     []string      `json:"filters,omitempty"` // applied before the rules
 	Rules       []GatewayRule `json:"rules"`
 }
 
@@ -70,6 +71,7 @@ func gatewayRows(p *route.Plan, only model.ServiceName) (out []Gateway) {
 				Port:     l.Port,
 				Protocol: string(l.Protocol),
 				Hostname: l.Hostname,
+				Filters:  route.DescribeListenerFilters(l.Listener),
 				Rules:    []GatewayRule{},
 			}
 			if l.Ref.Owner != g.Ref {
@@ -149,6 +151,11 @@ func writeGateways(rows []Gateway, w io.Writer) error {
 	for _, g := range rows {
 		if len(g.Parameters) > 0 {
 			fmt.Fprintf(t, "parameters of %s: %s\n", g.Gateway, strings.Join(g.Parameters, "; "))
+		}
+		for _, l := range g.Listeners {
+			for _, filter := range l.Filters {
+				fmt.Fprintf(t, "filter of %s %s\n", g.Gateway, filter)
+			}
 		}
 	}
 	return t.Flush()

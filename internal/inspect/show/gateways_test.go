@@ -21,7 +21,8 @@ const gatewayObjects = `
   spec: {controllerName: minato.io/gateway}}
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: minato,
-  listeners: [{name: http, port: 80, protocol: HTTP}, {name: odd, port: 81, protocol: SMTP}]}}
+  listeners: [{name: http, port: 80, protocol: HTTP, filters: {requests: [{type: ExternalAuth, externalAuth: {protocol: HTTP,
+    backendRef: {name: web, port: 80}, http: {allowedResponseHeaders: [X-User]}}}]}}, {name: odd, port: 81, protocol: SMTP}]}}
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: shop}, spec: {parentRefs: [{name: edge}],
   hostnames: [shop.example], rules: [{backendRefs: [{name: web, port: 80, weight: 3}, {name: lost, port: 80}]},
@@ -52,6 +53,7 @@ func TestRoutesOfGateways(t *testing.T) {
 	_, none := view(name("other"))
 	want := []string{`gateway default/edge class=minato
   listener http (HTTP, port 80)
+    on listener http: let in only the requests that default/web:80 allows with the header X-User
     host shop.example
       prefix /old with method=GET -> redirect 302 (HTTPRoute default/shop, rules[1]); ` +
 		`redirect (302), changing the scheme to https
@@ -62,7 +64,9 @@ problem HTTPRoute default/shop at Gateway default/edge: ResolvedRefs=False (Back
 		`there is no Service default/lost
 `, `GATEWAY        LISTENER   HOST           MATCH      TO                                        ROUTE
 default/edge   http       shop.example   prefix /   75% default/web:80, 25% default/lost:80   HTTPRoute default/shop
-`, `[{"gateway":"default/edge","class":"minato","listeners":[{"name":"http","port":80,"protocol":"HTTP","rules":[` +
+filter of default/edge on listener http: let in only the requests that default/web:80 allows with the header X-User
+`, `[{"gateway":"default/edge","class":"minato","listeners":[{"name":"http","port":80,"protocol":"HTTP",` +
+		`"filters":["on listener http: let in only the requests that default/web:80 allows with the header X-User"],"rules":[` +
 		`{"host":"shop.example","match":"prefix /","kind":"HTTPRoute","route":"default/shop","rule":0,"backends":[` +
 		`{"service":"default/web","port":80,"weight":3},` +
 		`{"service":"default/lost","port":80,"weight":1,"problem":"there is no Service default/lost"}]}]}]}]`, "null"}

@@ -160,10 +160,12 @@ func printGateways(w io.Writer, gateways []Gateway, width int) error {
 	for _, g := range gateways {
 		for _, l := range g.Listeners {
 			if len(l.Rules) == 0 {
-				table.AddRowWithDetail(l.Problem, g.Gateway, l.Name, cmp.Or(l.Hostname, "*"), none, none)
+				detail := joinDetails(append([]string{l.Problem}, l.Filters...))
+				table.AddRowWithDetail(detail, g.Gateway, l.Name, cmp.Or(l.Hostname, "*"), none, none)
 			}
 			for _, r := range l.Rules {
-				detail := joinDetails(append([]string{r.Kind + " " + r.Route, l.Problem, r.Problem}, r.Filters...))
+				details := []string{r.Kind + " " + r.Route, l.Problem, r.Problem}
+				detail := joinDetails(slices.Concat(details, l.Filters, r.Filters))
 				table.AddRowWithDetail(detail, g.Gateway, l.Name, cmp.Or(r.Host, l.Hostname, "*"), cmp.Or(r.Match, none),
 					r.targetText)
 			}

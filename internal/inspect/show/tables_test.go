@@ -80,10 +80,12 @@ func TestTheTableOfRoutesKeepsTheProblems(t *testing.T) {
 	const want = `
 GATEWAY        LISTENER   HOST           MATCH                         SERVICE
 default/edge   http       shop.example   prefix /old with method=GET   redirect 302
-  HTTPRoute default/shop; redirect (302), changing the scheme to https
+  HTTPRoute default/shop; on listener http: let in only the requests that default/web:80 allows with
+  the header X-User; redirect (302), changing the scheme to https
 default/edge   http       shop.example   prefix /                      75% default/web:80, 25%
                                                                        default/lost:80
-  HTTPRoute default/shop
+  HTTPRoute default/shop; on listener http: let in only the requests that default/web:80 allows with
+  the header X-User
 default/edge   odd        *              <none>                        <none>
   protocol SMTP is not supported; choose HTTP, HTTPS, TLS, TCP or UDP
 

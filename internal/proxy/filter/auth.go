@@ -207,24 +207,21 @@ func (x *exchange) copyAuthHeadersToBackend(auth *model.ExternalAuth) {
 		}
 	}
 
-	// Remove the client's own values for these headers, including spellings such as X_User for X-User.
-	toRemove := slices.Clip(names)
-	if auth.Filter != nil {
-		for list := range x.authResponseHeader.Values(envoyRemoveHeader) {
-			listed := strings.Fields(strings.ReplaceAll(list, ",", " "))
-			toRemove = append(toRemove, listed...)
-		}
-	}
-	x.out.Header = slices.DeleteFunc(x.out.Header, func(f message.Field) bool {
-		isAlias := func(name string) bool { return isHeaderAlias(name, f.Name) }
-		return !f.Is(loopTokenHeader) && slices.ContainsFunc(toRemove, isAlias)
-	})
-
 	if auth.Filter == nil {
+		removeHeaderAliases(&x.out.Header, names)
 		x.addJoinedAuthHeaders(names)
 	} else {
-		x.addAuthHeaders(names)
+		replaceWithAuthHeaders(&x.out.Header, x.authResponseHeader, names)
 	}
+}
+
+// removeHeaderAliases removes the client's own values for the named headers, including spellings such as X_User for
+// X-User.
+func removeHeaderAliases(h *message.Header, names []string) {
+	*h = slices.DeleteFunc(*h, func(f message.Field) bool {
+		isAlias := func(name string) bool { return isHeaderAlias(name, f.Name) }
+		return !f.Is(loopTokenHeader) && slices.ContainsFunc(names, isAlias)
+	})
 }
 
 // addJoinedAuthHeaders adds the named headers of the auth response to the backend request, except Host. It joins
@@ -243,15 +240,20 @@ func (x *exchange) addJoinedAuthHeaders(names []string) {
 	}
 }
 
-// addAuthHeaders adds the named headers of the auth response to the backend request line by line, except
-// control headers such as Host.
-func (x *exchange) addAuthHeaders(names []string) {
-	for _, field := range x.authResponseHeader {
-		for _, name := range names {
-			if field.Is(name) && !model.IsControlHeader(name) {
-				x.out.Header.Add(name, field.Value)
-				break
-			}
+// replaceWithAuthHeaders replaces the named headers of h with those in the response to an ExternalAuth filter, line by
+// line, except control headers such as Host. It also removes the headers that the response asks to remove.
+func replaceWithAuthHeaders(h *message.Header, response message.Header, names []string) {
+	toRemove := slices.Clip(names)
+	for list := range response.Values(envoyRemoveHeader) {
+		listed := strings.Fields(strings.ReplaceAll(list, ",", " "))
+		toRemove = append(toRemove, listed...)
+	}
+	removeHeaderAliases(h, toRemove)
+
+	for _, field := range response {
+		i := slices.IndexFunc(names, field.Is)
+		if i >= 0 && !model.IsControlHeader(field.Name) {
+			h.Add(names[i], field.Value)
 		}
 	}
 }

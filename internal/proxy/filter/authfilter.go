@@ -13,35 +13,31 @@ import (
 // maxDenialBodySize limits the body of an ExternalAuth server's denial, such as a login page.
 const maxDenialBodySize = 128 << 10
 
-// checkAuthFilter applies the Gateway API's ExternalAuth filter, as Envoy does. Only status 200 allows the request.
-// Any other status below 500 is relayed to the client with its headers and body.
+// checkAuthFilter applies the ExternalAuth filter of a rule.
 func checkAuthFilter(x *exchange, filter *model.AuthFilter) (answered bool) {
-	// If the auth server is to see the body, read it into memory. The backend later gets the same bytes.
-	if filter.MaxBody > 0 && x.in.Body.Stream != nil {
-		maxSize := filter.MaxBody
-		if x.policy.MaxBody > 0 { // no later filter checks the size of a body that is already in memory
-			maxSize = min(maxSize, x.policy.MaxBody)
-		}
+	x.authResponseHeader, answered = x.askAuthServer(filter, *x.rule.AuthPool)
+	return answered
+}
 
-		body := x.newUpload(x.in.Body.Stream, x.chain.BodyReadTimeout, maxSize)
-		content, err := io.ReadAll(body)
-		x.bytesReceived = body.closeAndWait()
-		x.out.Body = message.BytesBody(content)
-		if err != nil {
-			return x.rejectBody(err)
+// askAuthServer sends the subrequest of the Gateway API's ExternalAuth filter, as Envoy does. For status 200, it
+// returns the header of the response. Any other status below 500 is relayed to the client with its headers and body.
+func (x *exchange) askAuthServer(filter *model.AuthFilter, server table.PoolName) (_ message.Header, answered bool) {
+	req := newAuthFilterRequest(x, filter)
+	if filter.MaxBody > 0 && x.in.Body.Stream != nil {
+		if err := x.readBodyForAuth(filter.MaxBody); err != nil {
+			return nil, x.rejectBody(err)
 		}
+		req.Body = x.out.Body
 	}
 
-	req := newAuthFilterRequest(x, filter)
-	pool := x.routes.Pools.Get(*x.rule.AuthPool)
+	pool := x.routes.Pools.Get(server)
 	result, err := pool.Fetch(x.ctx, req, maxDenialBodySize)
 	if err != nil || result.Status >= http.StatusInternalServerError {
 		denied := x.denyOnAuthError(result, err)
-		return x.reject(denied.cause, denied.status, denied.reason)
+		return nil, x.reject(denied.cause, denied.status, denied.reason)
 	}
 	if result.Status == http.StatusOK {
-		x.authResponseHeader = result.Header
-		return false
+		return result.Header, false
 	}
 
 	// Send the denial to the client. If its body was too large or incomplete, omit the body and its Content-Encoding.
@@ -52,7 +48,27 @@ func checkAuthFilter(x *exchange, filter *model.AuthFilter) (answered bool) {
 	x.respondWith(result.Status)
 	x.response.Header = result.Header
 	x.response.Body = message.BytesBody(result.Body)
-	return true
+	return nil, true
+}
+
+// readBodyForAuth reads the request body into x.out.Body, unless an earlier filter has done so. The backend later gets
+// the same bytes as the auth server.
+func (x *exchange) readBodyForAuth(maxSize int64) error {
+	if x.policy.MaxBody > 0 { // the auth server must not get a body that the rule refuses
+		maxSize = min(maxSize, x.policy.MaxBody)
+	}
+	if x.out.Body.Bytes != nil {
+		if x.out.Body.Length > maxSize {
+			return errBodyTooLarge
+		}
+		return nil
+	}
+
+	body := x.newUpload(x.in.Body.Stream, x.chain.BodyReadTimeout, maxSize)
+	content, err := io.ReadAll(body)
+	x.bytesReceived = body.closeAndWait()
+	x.out.Body = message.BytesBody(content)
+	return err
 }
 
 // newAuthFilterRequest builds the subrequest for an ExternalAuth server, with only the headers that the filter allows.
@@ -78,6 +94,5 @@ func newAuthFilterRequest(x *exchange, filter *model.AuthFilter) *message.Reques
 		Path:   filter.PathPrefix + x.path.Escaped,
 		Query:  x.in.Query,
 		Header: header,
-		Body:   x.out.Body,
 	}
 }

@@ -24,7 +24,8 @@ var errBodyTooLarge = errors.New("the body is larger than its rule allows")
 // checkBodySize rejects a request whose declared length exceeds the rule's limit. A body of unknown length is checked
 // while it is read; see upload.
 func checkBodySize(x *exchange) bool {
-	if x.policy.MaxBody > 0 && x.in.Body.Length > x.policy.MaxBody {
+	length := max(x.in.Body.Length, x.out.Body.Length) // a listener's ExternalAuth filter may have read the body
+	if x.policy.MaxBody > 0 && length > x.policy.MaxBody {
 		return x.rejectBody(errBodyTooLarge)
 	}
 	return false
@@ -34,7 +35,7 @@ func checkBodySize(x *exchange) bool {
 // rule asks for that, and streamed otherwise. It returns true if reading failed and the request was rejected.
 func prepareBody(x *exchange) bool {
 	body := x.in.Body
-	if body.Stream == nil || x.out.Body.Bytes != nil { // checkAuthFilter may already have read the body
+	if body.Stream == nil || x.out.Body.Bytes != nil { // readBodyForAuth may already have read the body
 		return false
 	}
 

@@ -64,6 +64,18 @@ func acquireBudget(x *exchange) bool {
 	return false
 }
 
+// releaseBudget undoes acquireBudget.
+func (x *exchange) releaseBudget() {
+	x.budgetClaim.Release()
+	if x.holdsUploadWindow {
+		x.chain.uploadWindows.adjustReservation(x, -1)
+	}
+
+	x.budgetClaim = connlimit.Claim{}
+	x.holdsUploadWindow = false
+	x.budgetChecked = false
+}
+
 // extraHeaderMemory returns how much memory large request headers need beyond the usual reservation, including their
 // copies for the backend. With header compression, one packet can carry many such requests.
 func extraHeaderMemory(req *message.Request) int64 {
@@ -133,6 +145,7 @@ func (x *exchange) rejectOverloaded() bool {
 	x.policy = emptyPolicy
 	x.backendPolicy = nil
 	x.authResponseHeader = nil
+	x.listenerCookies = nil
 	x.response.CloseConn = true
 	x.response.Header.Add("Retry-After", "1")
 	return true

@@ -31,7 +31,7 @@ var requestFilters = [...]func(*exchange) (answered bool){
 	identifyClient,             // clientip.go
 	checkSyntax,                // syntax.go
 	detectLoop,                 // loop.go
-	findRule,                   // rule.go
+	findRule,                   // rule.go; first applies the filters of a listener, in listenerauth.go
 	acquireBudget,              // budget.go
 	redirectToAppRoot,          // directresponse.go
 	handlePreflight,            // cors.go

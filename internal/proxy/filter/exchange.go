@@ -55,6 +55,7 @@ type exchange struct {
 
 	releaseRateLimit   func() // frees the request's slot in the rate limiter; may be nil
 	authResponseHeader message.Header
+	listenerCookies    []string // Set-Cookie values from the ExternalAuth servers of the listener
 
 	out             message.Request // the request to the backend
 	pool            *upstream.Pool
@@ -139,10 +140,7 @@ func (x *exchange) finish() {
 		outcome.Backend = x.call.Endpoint.Addr
 		x.call.End()
 	}
-	x.budgetClaim.Release()
-	if x.holdsUploadWindow {
-		c.uploadWindows.adjustReservation(x, -1)
-	}
+	x.releaseBudget()
 
 	outcome.Duration = time.Since(x.startTime)
 	x.in.Conn.LimitSlot.EndRequest(x.startTime.Add(outcome.Duration))

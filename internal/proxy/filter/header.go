@@ -39,7 +39,10 @@ func setResponseHeaders(x *exchange) {
 		addCORSHeaders(x, policy.CORS)
 	}
 
-	// Pass on the auth server's cookies. By default, error responses do not get them.
+	// Pass on the auth servers' cookies. By default, error responses of an Ingress do not get them.
+	for _, cookie := range x.listenerCookies {
+		h.Add("Set-Cookie", cookie)
+	}
 	if x.authResponseHeader != nil && (isSuccessOrRedirect(x.response.Status) || policy.Access.External.AlwaysSetCookie) {
 		for cookie := range x.authResponseHeader.Values("Set-Cookie") {
 			h.Add("Set-Cookie", cookie)

@@ -82,6 +82,10 @@ func findGatewayRoute(x *exchange) bool {
 	x.applyProxyConfig(port.ProxyConfig)
 
 	req := table.Request{Port: port.Number, SNI: conn.ServerName, Host: table.NormalizeHost(x.in.Host), Path: x.path}
+	if checks := plan.ListenerAuth(req); len(checks) > 0 && checkListenerAuth(x, checks) {
+		return true
+	}
+
 	result := plan.Lookup(req, x.variableFunc)
 	if result.Misdirected {
 		return x.reject(model.CauseMisdirected, http.StatusMisdirectedRequest,

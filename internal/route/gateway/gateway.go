@@ -7,7 +7,7 @@
 //
 //	gateway.go  applies changes, and assigns listeners to ports
 //	host.go     orders the rules of a host
-//	rule.go     compiles the rules of a route
+//	rule.go     compiles the rules of a route; listenerauth.go compiles the filters of a listener
 package gateway
 
 import (
@@ -76,7 +76,10 @@ func (c *Compiled) Next(api *model.GatewayAPI) (*Compiled, Changes) {
 
 	// First rebuild the ports of changed Gateways. Then update the port of each listener whose hosts have changed.
 	for _, name := range gateways {
-		next.replaceGateway(c.api.Gateway(name), api.Gateway(name))
+		old, updated := c.api.Gateway(name), api.Gateway(name)
+		next.replaceGateway(old, updated)
+		changes.Removed = append(changes.Removed, listenerAuthRules(old)...)
+		changes.Added = append(changes.Added, listenerAuthRules(updated)...)
 	}
 	for ref := range staleListeners {
 		next.refreshListener(ref)
@@ -205,7 +208,11 @@ func (c *Compiled) refreshListener(ref model.ListenerRef) {
 // addListener adds a listener with its current hosts to port. It modifies port, which must not be shared yet.
 func (c *Compiled) addListener(port *table.Port, listener *model.Listener) {
 	hosts, _ := c.hostsByListener.Get(listener.Ref)
-	port.Listeners = port.Listeners.With(hostPattern(listener.Hostname), &table.Listener{Hosts: hosts, Spec: listener})
+	port.Listeners = port.Listeners.With(hostPattern(listener.Hostname), &table.Listener{
+		Hosts: hosts,
+		Spec:  listener,
+		Auth:  compileListenerAuth(c.api.Gateway(port.Owner), listener),
+	})
 	port.TLS = listener.Protocol != model.ListenHTTP
 	port.HasPassthrough = port.HasPassthrough || listener.Protocol == model.ListenTLS
 }

@@ -94,6 +94,16 @@ func (p *Port) Lookup(req Request, vars Variables) Result {
 	return result
 }
 
+// ListenerAuth returns the checks that a request must pass before Lookup. It returns none for a request that Lookup
+// rejects because it has no listener, or is misdirected.
+func (p *Port) ListenerAuth(req Request) []ListenerAuth {
+	listener := p.Listener(req.Host)
+	if listener == nil || len(listener.Auth) == 0 || p.isMisdirected(&req, listener) {
+		return nil
+	}
+	return listener.Auth
+}
+
 // isMisdirected reports whether a request arrived on a TLS connection that cannot serve it. listener is the listener
 // for the request's host.
 func (p *Port) isMisdirected(req *Request, listener *Listener) bool {

@@ -95,6 +95,14 @@ type Listener struct {
 	// Spec is the Gateway listener, with its protocol, certificates and client validation. It is nil for Ingresses. A
 	// listener of protocol TLS forwards whole connections by Host.Passthrough, also when it terminates TLS.
 	Spec *model.Listener
+	Auth []ListenerAuth // checks that a request must pass before its rule is looked up
+}
+
+// ListenerAuth is a compiled ExternalAuth filter of a Gateway listener.
+type ListenerAuth struct {
+	model.ListenerAuth
+	// Rule matches no request. It only names the listener's owner, and has the AuthPool unless the server is invalid.
+	Rule *Rule
 }
 
 // Host holds the rules and the certificate for a host name or a wildcard.

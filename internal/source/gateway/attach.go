@@ -58,7 +58,7 @@ func (j *resolveJob) resolveRoute() (*model.Route, []model.ObjectRef) {
 		Parents:    make([]model.RouteParent, len(j.route.parents)),
 	}
 
-	resolver := backendResolver{resolveJob: j}
+	resolver := backendResolver{resolveJob: j, owner: j.spec}
 	refusals := j.attachToParents(route, &resolver)
 	if !route.IsServed() {
 		return route, nil

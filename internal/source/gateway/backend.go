@@ -10,9 +10,10 @@ import (
 	"minato/internal/model"
 )
 
-// backendResolver resolves the backendRefs of one route.
+// backendResolver resolves the backendRefs of one route, or the ExternalAuth server of a listener.
 type backendResolver struct {
 	*resolveJob
+	owner              *spec             // the route, Gateway or ListenerSet that has the backendRefs
 	proxyDialsBackends bool              // false for TCP, UDP and TLS passthrough, which ignore BackendTLSPolicies
 	unresolvedRefs     problems          // reported in the route's ResolvedRefs condition
 	ignoredSettings    []string          // reported in the route's Accepted condition
@@ -89,7 +90,7 @@ func (b *backendResolver) findServicePort(backend *model.RouteBackend) (model.Po
 	if target.Kind != KindService {
 		return model.Port{}, problemf(v1.RouteReasonInvalidKind, "%s cannot be a backend; minato only uses Services", target)
 	}
-	if p := b.checkGrant(b.Ref, target); p != nil {
+	if p := b.checkGrant(b.owner.Ref, target); p != nil {
 		return model.Port{}, p
 	}
 

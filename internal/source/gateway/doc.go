@@ -15,6 +15,7 @@
 //	gateway.go    resolves GatewayClasses, Gateways and ListenerSets
 //	parameters.go resolves parametersRef, and limits the keys that a tenant may set
 //	listener.go   validates a listener; conflict.go finds conflicts between listeners
+//	listenerauth.go reads ExternalAuth on a listener; newerfields.go closes listeners with other filters
 //	port.go       computes the ports of a Gateway
 //	attach.go     attaches a route to its parents
 //	backend.go    resolves the backends of a route

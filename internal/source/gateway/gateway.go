@@ -142,19 +142,22 @@ func (j *resolveJob) resolveGateway() *model.Gateway {
 	// With AnalyzeAllGateways, minato also analyzes the Gateways of other controllers, but checks them less strictly.
 	j.isForOtherController = j.AnalyzeAllGateways && !isMinatoGateway(g)
 	refusal := j.readGatewaySettings(g, class)
-	gatewayListeners := j.resolveListeners(g, listenerSets, refusal)
+	lists := j.resolveListeners(g, listenerSets, refusal)
 
+	for _, list := range lists {
+		groups = append(groups, list.dependencyGroups...)
+	}
 	groups = append(groups, j.resolvePorts(g)...)
 	j.graph.setGroups(j.vertex, groups...)
 	enableHTTP3(j, g)
 
-	g.Conditions = j.gatewayConditions(g, gatewayListeners, refusal)
+	g.Conditions = j.gatewayConditions(g, lists[0], refusal)
 	return g
 }
 
-// resolveListeners fills in the listeners and ListenerSets of g, and returns the listeners of the Gateway's own spec.
+// resolveListeners fills in the listeners and ListenerSets of g, and returns their lists, the Gateway's own first.
 // refusal is the reason why the whole Gateway is not accepted, or nil.
-func (j *resolveJob) resolveListeners(g *model.Gateway, listenerSets []*vertex, refusal *problem) *listenerList {
+func (j *resolveJob) resolveListeners(g *model.Gateway, listenerSets []*vertex, refusal *problem) []*listenerList {
 	gatewayListeners := j.readListeners(j.vertex, j.gateway.Listeners)
 	setListeners := j.readListenerSets(listenerSets)
 
@@ -186,7 +189,7 @@ func (j *resolveJob) resolveListeners(g *model.Gateway, listenerSets []*vertex, 
 			l.TLSOptions = g.Parameters.TLS.TLSOptions
 		}
 	}
-	return gatewayListeners
+	return lists
 }
 
 // isMinatoGateway reports whether a Gateway, which may be nil, is meant for minato. Manifest files often omit the

@@ -19,6 +19,8 @@ type listenerList struct {
 	items         []*listener
 	refusedReason string // why the Gateway does not allow the ListenerSet
 	restrictions  restrictions
+
+	dependencyGroups []model.ObjectRef // groups that the Gateway must be added to in the Graph
 }
 
 // listener is a model.Listener together with the problems that its validation has found so far.
@@ -53,6 +55,9 @@ func (j *resolveJob) readListeners(owner *vertex, api []v1.Listener) *listenerLi
 		}
 		if l.Protocol == model.ListenHTTPS {
 			j.readClientValidation(l)
+		}
+		if entry.Filters != nil {
+			j.readListenerAuth(list, l, entry.Filters.Requests)
 		}
 
 		l.refusal = cmp.Or(l.refusal, list.restrictions.failClosedProblem(l.Ref.Name))

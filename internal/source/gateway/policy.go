@@ -135,14 +135,18 @@ func (j *resolveJob) readPinCertificateOption() (pinned bool, invalid *problem) 
 	return value == "true", invalid
 }
 
-// findAncestorGateways returns the sorted Gateways whose routes use a Service that the BackendTLSPolicy targets.
+// findAncestorGateways returns the sorted Gateways whose routes or listeners use a target of the BackendTLSPolicy.
 func (j *resolveJob) findAncestorGateways() []model.ObjectName {
 	var gateways []model.ObjectName
 	for _, target := range j.serviceTargets() {
 		routes := model.ObjectRef{Kind: groupBackendTLSRoutes, ObjectName: target.Service}
 		j.dependOn(routes)
-		for route := range j.graph.groupMembers[routes] {
-			for _, parent := range j.snapshot.Route(route.Ref).Parents {
+		for user := range j.graph.groupMembers[routes] {
+			if user.gateway != nil { // the target is the ExternalAuth server of a listener
+				gateways = append(gateways, user.Ref.ObjectName)
+				continue
+			}
+			for _, parent := range j.snapshot.Route(user.Ref).Parents {
 				if len(parent.Attachments) > 0 && !slices.Contains(gateways, parent.Gateway) {
 					gateways = append(gateways, parent.Gateway)
 				}
@@ -151,7 +155,7 @@ func (j *resolveJob) findAncestorGateways() []model.ObjectName {
 	}
 
 	slices.SortFunc(gateways, model.ObjectName.Compare)
-	return gateways
+	return slices.Compact(gateways)
 }
 
 // checkPolicyTargets returns a problem if the BackendTLSPolicy has no effect on one of its targets, because an older

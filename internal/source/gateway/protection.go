@@ -51,7 +51,7 @@ func (j *resolveJob) findRestrictions(s *spec) restrictions {
 // findServiceRestrictions returns the unenforceable restrictions on a backend Service. The labels of Services are not
 // stored, so a selector is assumed to match every Service in its namespace.
 func (b *backendResolver) findServiceRestrictions(svc *model.Service) restrictions {
-	result := restrictions{owner: b.spec}
+	result := restrictions{owner: b.owner}
 	if b.isForOtherController {
 		return result
 	}

@@ -142,7 +142,7 @@ func TestWhatMinatoCannotProtectIsClosed(t *testing.T) {
 }
 
 func TestFieldsOfANewerAPIThatRestrictClose(t *testing.T) {
-	const filters = ", filters: {requests: [{type: ExternalAuth, externalAuth: {protocol: HTTP}}]}"
+	const filters = ", filters: {requests: [{type: ExtensionRef, extensionRef: {group: '', kind: ConfigMap, name: a}}]}"
 	edge := func(ofSecond, routability string) string {
 		return gateway("edge", http+", {name: second, port: 81, protocol: HTTP"+ofSecond+"}", anySets,
 			"addresses: [{"+routability+"}]")
@@ -152,7 +152,9 @@ func TestFieldsOfANewerAPIThatRestrictClose(t *testing.T) {
 			"parentRef: {name: edge}, listeners: [{name: set, port: 82, protocol: HTTP"+more+"}]")
 	}
 	for document, want := range map[string]string{
-		edge(filters, ""):                                     "second",
+		edge(filters, ""):                          "second",
+		edge(", filters: {connections: [{}]}", ""): "second",
+		edge(", filters: {requests: [{type: ExternalAuth, externalAuth: {protocol: HTTP}}]}", ""): "second",
 		set(filters):                                          "set",
 		edge("", "routability: Cluster"):                      "http second set",
 		edge("", "routability: example.com/vpc"):              "http second set",

@@ -128,6 +128,23 @@ func (cs Conditions) DiagnoseListener(g *model.Gateway, l *model.Listener) (reas
 	return fmt.Sprintf("%s is invalid: %s (%s)", l.Ref, c.Message, c.Reason), advice
 }
 
+// DiagnoseListenerAuth returns why minato cannot ask an ExternalAuth server of a listener, or "" if it knows no reason.
+// It checks the servers' endpoints only if plan is not nil.
+func (cs Conditions) DiagnoseListenerAuth(g *model.Gateway, l *model.Listener, plan *route.Plan) string {
+	for _, auth := range l.Auth {
+		switch {
+		case !cs.IsManaged(g) || cs.UnknownBackendReason(true, auth.Server) != "":
+		case auth.Server.Problem != nil:
+			return "the server of ExternalAuth cannot be asked: " + auth.Server.Problem.Text
+		case plan != nil:
+			if failure := plan.AuthFailure(&model.RouteRule{Auth: &auth.Server}); failure != "" {
+				return failure
+			}
+		}
+	}
+	return ""
+}
+
 // UnknownBackendReason says why explain cannot check a backendRef, for example because only a third-party controller
 // knows its kind. It returns "" if the backendRef can be checked. managed says whether minato serves the Gateway.
 func (cs Conditions) UnknownBackendReason(managed bool, b model.RouteBackend) string {

@@ -112,12 +112,22 @@ func (c gatewayCheck) checkListeners(g *model.Gateway, listeners []*model.Listen
 		field := fmt.Sprintf("spec.listeners[%d]", i)
 		c.addUnchecked(c.Assumptions[facts.ListenerAssumptionKey(l.Ref)].Unchecked...)
 		reported, generation := diagnostics.ListenerConditions(g, l)
+
+		var plan *route.Plan // the endpoints of manifests are made up, so do not check them
+		if len(l.Auth) > 0 && !c.FromManifests {
+			plan = c.RoutePlan("")
+		}
+		authFailure := diagnostics.DiagnoseListenerAuth(g, l, plan)
+
 		switch {
 		case diagnostics.IsThirdPartyListener(g, l):
 			c.addUnchecked(fmt.Sprintf("%s, whose protocol %s only its controller knows", l.Ref, l.Protocol))
 		case !l.Valid:
 			why, advice := diagnostics.DiagnoseListener(g, l)
 			c.addFinding(model.ListenerInvalid, Broken, owner.Kind, owner.ObjectName, field, why, advice...)
+		case authFailure != "":
+			c.addFinding(model.AuthUnreachable, Broken, owner.Kind, owner.ObjectName, field+".filters",
+				fmt.Sprintf("the requests of listener %s get error 500: %s", l.Ref.Name, authFailure))
 		case diagnostics.UsesReportedStatus(g):
 			// The listener looks valid to minato. Report the first of these conditions that its controller set to false.
 			for _, conditionType := range []string{model.Accepted, model.ResolvedRefs} {

@@ -47,6 +47,7 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 	if gt.listener != nil {
 		gt.path.Listener = gt.listener.Ref.Name
 		gt.path.ListenerText = route.DescribeListener(gt.listener)
+		gt.path.Filters = route.DescribeListenerFilters(gt.listener)
 	}
 
 	// minato's Gateways forward TCP and UDP listeners in the kernel, without a proxy.
@@ -81,7 +82,7 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 		gt.path.Source = match.Rule.Source
 		gt.path.Route = match.Rule.Source.String()
 		gt.path.Rule = &match.Rule.Index
-		gt.path.Filters = route.DescribeFilters(match.Rule.Spec)
+		gt.path.Filters = append(gt.path.Filters, route.DescribeFilters(match.Rule.Spec)...)
 		gt.path.RedirectLocation = match.Location
 		gt.path.Path = match.Path
 		gt.addUncheckedAssumptions(match.Rule.Source)
@@ -104,6 +105,9 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 	}
 
 	gt.checkCertificate()
+	if !gt.checkListenerAuth(node) {
+		return
+	}
 	gt.applyRule(match, node)
 	if match.Rule != nil && match.Rule.Spec.Policy.RestrictsAccess() {
 		t.checkAccess(match.Rule.Rule)
@@ -214,6 +218,23 @@ func (gt gatewayTrace) checkCertificate() {
 			}
 		}
 	}
+}
+
+// checkListenerAuth reports whether a request can pass the ExternalAuth filters of the listener, if it has any.
+func (gt gatewayTrace) checkListenerAuth(node string) bool {
+	if len(gt.listener.Auth) == 0 {
+		return true
+	}
+
+	failure := gt.conditions.DiagnoseListenerAuth(gt.gateway, gt.listener, gt.RoutePlan(node))
+	if failure == "" {
+		gt.result.Notef("clients must log in at listener %s", gt.listener.Ref.Name)
+		return true
+	}
+
+	gt.failWithoutBackend(model.AuthUnreachable, 500, fmt.Sprintf("listener %s: %s", gt.listener.Ref.Name, failure))
+	gt.result.Advise("check that server, and the filters of %s", gt.listener.Ref)
+	return false
 }
 
 // failWithoutBackend fails the connection as the listener's protocol would: with an HTTP error, by dropping packets, or
