@@ -76,6 +76,7 @@ func TestAClusterOfThePreviousReleaseMovesToThisOneAndBack(t *testing.T) {
 		applyPolicy(t, w, "default", "http", "{ingress: [{ports: [{port: 80}]}]}")
 	}
 	applyPolicy(t, w, "default", "closed", "{}")
+	createStickyRoute(t, w)
 	before, served := objects(t, w), w.Kubectl(t, "api-versions")
 	oldBackup := filepath.Join(t.TempDir(), "backup")
 	mustVerb(t, w, "backup", oldBackup)
@@ -86,6 +87,10 @@ func TestAClusterOfThePreviousReleaseMovesToThisOneAndBack(t *testing.T) {
 			if !strings.Contains(after, object) {
 				t.Errorf("%s: lost %s", when, object)
 			}
+		}
+		const cookieName = "-o=jsonpath={..sessionPersistence.sessionName}{..sessionPersistence.cookie.name}"
+		if got := strings.TrimSpace(w.Kubectl(t, "get", "httproute", "sticky", cookieName)); got != "cart" {
+			t.Errorf("%s: the route's cookie has the name %q", when, got)
 		}
 		w.Kubectl(t, "rollout", "status", "deployment", "web", "--timeout=60s")
 	}
@@ -145,6 +150,23 @@ func TestAClusterOfThePreviousReleaseMovesToThisOneAndBack(t *testing.T) {
 	w.Kubectl(t, "rollout", "status", "deployment", "web", "--timeout=60s")
 	w.Must(t, "curl", "-fsS", "--retry", "5", "--retry-all-errors", "-m", "5", client.url)
 	w.Minato = current
+}
+
+// createStickyRoute creates a route with a session cookie, in the field that the cluster's Gateway API has for its name.
+func createStickyRoute(t *testing.T, w *world.World) {
+	t.Helper()
+	name := "cookie: {name: cart}"
+	if strings.Contains(w.Kubectl(t, "explain", "httproute.spec.rules.sessionPersistence"), "sessionName") {
+		name = "sessionName: cart"
+	}
+
+	file := filepath.Join(t.TempDir(), "route.yaml")
+	route := "{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: sticky}, " +
+		"spec: {rules: [{sessionPersistence: {" + name + "}}]}}"
+	if err := os.WriteFile(file, []byte("---\n"+route), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	w.Kubectl(t, "create", "-f", file)
 }
 
 // failToReplace lets a start fail after it has taken over and saved its settings. The program must then run again.
