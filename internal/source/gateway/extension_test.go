@@ -45,6 +45,11 @@ func TestAConfigMapProtectsARule(t *testing.T) {
 			[]string{all}},
 		{"a GRPCRoute", []string{protection("p", everything), protectedRoute("GRPCRoute", "r", extension("p"))},
 			[]string{all}},
+		{"a limit that is turned off", []string{protection("p", "limit-rps: '0', limit-burst-multiplier: '2', "+
+			"proxy-body-size: 1k"), protectedRoute("HTTPRoute", "r", extension("p"))}, []string{"p: maxBody=1024\n"}},
+		{"values from block scalars", []string{protection("p", `auth-type: "basic\n", auth-secret: "users\r\n", `+
+			`satisfy: "any\n", allowlist-source-range: "10.0.0.0/8,\n  ::1\n"`), protectedRoute("HTTPRoute", "r", extension("p"))},
+			[]string{"p: allow=10.0.0.0/8,::1/128 auth=basic satisfy=any\n"}},
 		{"before ExternalAuth", []string{allowlist, protectedRoute("HTTPRoute", "r", extension("p"), external)}, both},
 		{"after ExternalAuth", []string{allowlist, protectedRoute("HTTPRoute", "r", external, extension("p"))}, both},
 		{"only limits beside ExternalAuth", []string{protection("p", "limit-rps: '1', limit-whitelist: 10.0.0.2"),
@@ -70,6 +75,10 @@ func TestAMistakeClosesTheRuleAndIsNamed(t *testing.T) {
 		{want: "key whitelist-source-range is empty", documents: withData("whitelist-source-range: ''")},
 		{want: "key limit-rps is empty", documents: withData("limit-rps: ' '")},
 		{want: "key auth-realm needs", documents: withData("auth-realm: staff")},
+		{want: "key limit-allowlist needs", documents: withData("limit-allowlist: 10.0.0.0/8")},
+		{want: "key limit-whitelist needs", documents: withData("limit-whitelist: 10.0.0.0/8, proxy-body-size: 1m")},
+		{want: "key limit-burst-multiplier needs", documents: withData("limit-burst-multiplier: '2'")},
+		{want: "it has no key but satisfy", documents: withData("satisfy: any")},
 		{want: "key denylist-source-range (", documents: withData("denylist-source-range: 10.0.0.0/33")},
 		{want: "no effect beside", documents: withData("allowlist-source-range: '::1', whitelist-source-range: '::2'")},
 		{want: `key limit-rps of the ConfigMap is "ten"`, documents: withData("limit-rps: ten")},

@@ -33,7 +33,7 @@ func ParseProtection(namespace string, data map[string]string) Protection {
 		annotations:    make(map[string]string, len(data)),
 	}
 	for key, value := range data {
-		r.annotations[AnnotationPrefix+key] = value
+		r.annotations[AnnotationPrefix+key] = strings.TrimSpace(value) // a YAML block or a file ends with a newline
 	}
 
 	r.readMaxBody(0)
@@ -49,6 +49,7 @@ func ParseProtection(namespace string, data map[string]string) Protection {
 // firstProtectionProblem describes the first mistake in the data that r has read, or returns "" if there is none.
 func (r *reader) firstProtectionProblem(data map[string]string) string {
 	asksForPassword := r.Policy.Access != nil && r.Policy.Access.Basic != nil
+	hasLimitKey := data["limit-rps"] != "" || data["limit-rpm"] != "" || data["limit-connections"] != ""
 	for _, key := range slices.Sorted(maps.Keys(data)) {
 		switch {
 		case !r.HandledAnnotations[AnnotationPrefix+key]:
@@ -57,6 +58,8 @@ func (r *reader) firstProtectionProblem(data map[string]string) string {
 			return fmt.Sprintf("key %s is empty", key)
 		case strings.HasPrefix(key, "auth-") && !asksForPassword:
 			return fmt.Sprintf("key %s needs the keys auth-type and auth-secret", key)
+		case strings.HasPrefix(key, "limit-") && !hasLimitKey: // limit-allowlist is easily mistaken for an allowlist
+			return fmt.Sprintf("key %s needs the key limit-rps, limit-rpm or limit-connections", key)
 		}
 	}
 
@@ -65,6 +68,9 @@ func (r *reader) firstProtectionProblem(data map[string]string) string {
 	}
 	if len(r.Findings) > 0 {
 		return r.Findings[0].Text
+	}
+	if len(data) == 1 && data["satisfy"] != "" {
+		return "it has no key but satisfy, which protects nothing"
 	}
 	return ""
 }
