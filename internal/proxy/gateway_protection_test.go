@@ -178,6 +178,24 @@ func TestNoSpellingOfAPathGetsPastProtection(t *testing.T) {
 		"200 401 401 401 401 401 401")
 }
 
+func TestNoSpellingOfAPathGetsPastALimitOrAClosedRule(t *testing.T) {
+	rules := ruleWith("/login", protectedBy("rate")) + ruleWith("/upload", protectedBy("size")) +
+		ruleWith("/closed", protectedBy("missing")) + to("app")
+	s := startRoutes(t, rules, configMap("rate", twoRequests), configMap("size", "proxy-body-size: '1'"),
+		serviceAt("app", saying(t, "app")))
+
+	begins(t, "a rate", s.statuses("/login /login;x /login;y /login%2Fy //login /other;x"), "200 200 429 429 429 200")
+	begins(t, "a size", s.postChunked("/upload;x", "12"), "413")
+	begins(t, "a closed rule", s.statuses("/closed /closed;x /closed%2Fy"), "500 500 500")
+}
+
+func TestAPathWhoseInterpretationsHaveDifferentLimitsIsRejected(t *testing.T) {
+	s := startRoutes(t, ruleWith("/login", protectedBy("rate"))+ruleWith("/same", protectedBy("loose"))+
+		ruleWith("/", protectedBy("loose")), configMap("rate", twoRequests), configMap("loose", "limit-rps: '100'"),
+		serviceAt("app", saying(t, "app")))
+	begins(t, "the statuses", s.statuses("/login;x /login/a;x /same;x"), "400 200 200")
+}
+
 func TestTheClientIPOfProtectionFollowsTheTrustedProxies(t *testing.T) {
 	s, target := startSite(t, nil), freeTarget(t)
 	documents := gatewayAt("g", 80, target, plainListener) + serviceAt("app", saying(t, "app")) +

@@ -41,6 +41,24 @@ func (r *Rule) AtLeastAsStrict(other *Rule) bool {
 		coversBasicAuth && coversExternalAuth
 }
 
+// hasRouteLimits reports whether the ConfigMap of a Gateway API route limits the rule's rate or body size.
+func (r *Rule) hasRouteLimits() bool {
+	return r.Policy.ProtectionConfigMap != "" && (r.Policy.Limits != nil || r.Policy.MaxBody > 0)
+}
+
+// covers reports whether r can replace other: it is at least as strict, and has the limits of other's ConfigMap. The
+// limits of an Ingress do not count, because ingress-nginx applies them to only one interpretation of a path.
+func (r *Rule) covers(other *Rule) bool {
+	if r.BlocksAll() || !other.hasRouteLimits() {
+		return r.AtLeastAsStrict(other)
+	}
+
+	a, b := r.Policy, other.Policy
+	coversRate := b.Limits == nil || (a.Limits != nil && a.Limits.Equal(b.Limits))
+	coversSize := b.MaxBody == 0 || (a.MaxBody > 0 && a.MaxBody <= b.MaxBody)
+	return coversRate && coversSize && r.AtLeastAsStrict(other)
+}
+
 // externalAuthAtLeastAsStrict reports whether a is at least as strict as b. Both must send the same request to the
 // authentication server. Also, a must take all the headers from the response that b takes, so that clients cannot forge
 // them.
@@ -115,16 +133,16 @@ func (r *Result) rejectAsAmbiguous(other Result) {
 	r.SnippetRule = cmp.Or(r.SnippetRule, other.SnippetRule)
 }
 
-// stricterResult returns the result with the stricter access control, given the results for two interpretations of a
-// path. The stricter one wins even if few backends would interpret the path that way. ok is false if neither result is
-// safe to use.
+// stricterResult returns the result with the stricter access control and limits, given the results for two
+// interpretations of a path. The stricter one wins even if few backends would interpret the path that way. ok is false
+// if neither result is safe to use.
 func stricterResult(first, other Result) (stricter Result, ok bool) {
 	a, b := first.Rule, other.Rule
 	// Keep the first result if the other rule adds no restriction.
-	if b == nil || !b.RestrictsAccess() {
+	if b == nil || (!b.RestrictsAccess() && !b.hasRouteLimits()) {
 		return first, true
 	}
-	if a != nil && a.AtLeastAsStrict(b) {
+	if a != nil && a.covers(b) {
 		return first, true
 	}
 
@@ -136,7 +154,7 @@ func stricterResult(first, other Result) (stricter Result, ok bool) {
 	}
 
 	// Use the other result if it is at least as strict. Otherwise neither rule covers the checks of the other.
-	if a == nil || b.AtLeastAsStrict(a) {
+	if a == nil || b.covers(a) {
 		return other, true
 	}
 	return Result{}, false
