@@ -50,6 +50,7 @@ type limiterKey struct {
 type rateLimiterTable struct {
 	mu       sync.Mutex
 	bySource map[model.ObjectRef]limitersByConfigMap // two levels, so that forget needs no search
+	sweptAt  time.Time                               // when the idle limiters were last dropped
 }
 
 type limitersByConfigMap map[string]*clientLimiter
@@ -131,17 +132,30 @@ func (s *rateLimiterTable) isAtConnLimit(key limiterKey, client netip.Addr) bool
 	return limiter.inFlight[clientKey(client)] >= limiter.limits.Connections
 }
 
-// resetLimiterLocked installs a new limiter for a key, and drops the idle ones. The caller must hold s.mu.
-func (s *rateLimiterTable) resetLimiterLocked(
-	key limiterKey, limits *model.RateLimits, now time.Time,
-) *clientLimiter {
-	isIdle := func(_ string, limiter *clientLimiter) bool { return now.Sub(limiter.lastUsedAt) > limiterIdleTTL }
+// dropIdleLocked drops the idle limiters. It visits all of them, so it does that only once in limiterIdleTTL. The
+// caller must hold s.mu.
+func (s *rateLimiterTable) dropIdleLocked(now time.Time) {
+	if now.Sub(s.sweptAt) < limiterIdleTTL {
+		return
+	}
+	s.sweptAt = now
+
+	isIdle := func(_ string, limiter *clientLimiter) bool {
+		return len(limiter.inFlight) == 0 && now.Sub(limiter.lastUsedAt) > limiterIdleTTL
+	}
 	for source, limiters := range s.bySource {
 		maps.DeleteFunc(limiters, isIdle)
 		if len(limiters) == 0 {
 			delete(s.bySource, source)
 		}
 	}
+}
+
+// resetLimiterLocked installs a new limiter for a key. The caller must hold s.mu.
+func (s *rateLimiterTable) resetLimiterLocked(
+	key limiterKey, limits *model.RateLimits, now time.Time,
+) *clientLimiter {
+	s.dropIdleLocked(now)
 
 	if s.bySource == nil {
 		s.bySource = map[model.ObjectRef]limitersByConfigMap{}

@@ -62,3 +62,31 @@ func TestADeletedIngressOrRouteLosesItsLimiters(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAnOccasionalNewLimiterDropsTheIdleOnes(t *testing.T) {
+	var l rateLimiterTable
+	request := func(route string, at time.Duration) (release func(), ok bool) {
+		key := limiterKey{source: model.ObjectRef{Kind: route}}
+		return l.acquire(key, &model.RateLimits{Connections: 1}, netip.IPv6Loopback(), time.Unix(1000, 0).Add(at))
+	}
+	finish := func(route string, at time.Duration) {
+		release, _ := request(route, at)
+		release()
+	}
+	has := func(route string) bool { return l.bySource[model.ObjectRef{Kind: route}] != nil }
+
+	request("stream", 0)
+	finish("early", 0)
+	finish("late", 2*time.Minute)
+
+	finish("a", limiterIdleTTL+time.Minute)
+	if has("early") || !has("late") {
+		t.Errorf("after the first search, the limiters are %v", l.bySource)
+	}
+	if finish("b", limiterIdleTTL+3*time.Minute); !has("late") {
+		t.Error("the next new limiter has searched all others again")
+	}
+	if _, ok := request("stream", limiterIdleTTL+4*time.Minute); ok {
+		t.Error("another route has reset the count of a long request")
+	}
+}
