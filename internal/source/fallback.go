@@ -33,6 +33,7 @@ const (
 	fallbackCloseAuth  = "the Ingresses that use its passwords answer 503, and the routes 500"
 	fallbackCloseRules = "its last good version stays in force, but the rules that it protects answer 500"
 	fallbackCloseRoute = "its rules answer 500"
+	fallbackClosePorts = "its listeners do not serve"
 	fallbackCloseClass = "the Ingresses that it may protect answer 503"
 )
 
@@ -74,11 +75,8 @@ func kindSpecificFallback(obj metav1.Object, last any, hasLast bool) (fallback a
 		}
 	case *PasswordSecret: // the old version could admit a user who has been removed
 		return MissingPasswordSecret(name, errQuarantined), fallbackCloseAuth
-	case *gateway.Object: // the old version of a route could lack a new filter
-		closed := last.FailClosed()
-		if closed != nil && gateway.MayHaveProtection(obj.(*unstructured.Unstructured)) {
-			return closed, fallbackCloseRoute
-		}
+	case *gateway.Object: // the old version could lack a new filter
+		return gatewayObjectFallback(obj.(*unstructured.Unstructured), last)
 	case *GatewayConfigMap:
 		if !hasLast {
 			return MissingCAConfigMap(name, errQuarantined), description
@@ -117,6 +115,19 @@ func kindSpecificFallback(obj metav1.Object, last any, hasLast bool) (fallback a
 		}
 	}
 	return nil, ""
+}
+
+// gatewayObjectFallback returns the *gateway.Object that replaces a Gateway API object which could not be converted, or
+// nil if the last good version is safe to keep.
+func gatewayObjectFallback(u *unstructured.Unstructured, last *gateway.Object) (fallback any, description string) {
+	closed := last.FailClosed()
+	switch kind := u.GetKind(); {
+	case closed == nil || !gateway.MayHaveProtection(u):
+		return nil, ""
+	case kind == model.KindGateway || kind == model.KindListenerSet:
+		return closed, fallbackClosePorts
+	}
+	return closed, fallbackCloseRoute
 }
 
 // serviceFallback returns the *ServiceObject that replaces a Service which could not be converted, or nil if the last

@@ -1,6 +1,7 @@
 package source_test
 
 import (
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -100,6 +101,44 @@ func TestAQuarantinedObjectNeverOpensARoute(t *testing.T) {
 			wantAside(t, b.Current(), c.object)
 			if got := routeState(b.Current()); got != c.want {
 				t.Errorf("the route is %s, want %s", got, c.want)
+			}
+		})
+	}
+}
+
+func TestAQuarantinedGatewayNeverLacksANewLogin(t *testing.T) {
+	const login = "protocol: HTTP, filters: {requests: [{type: ExternalAuth}]}"
+	withLogin := strings.Replace(gatewayManifest, "protocol: HTTP", login, 1)
+	waiving := strings.Replace(gatewayManifest, "{name: g}",
+		"{name: g, annotations: {"+model.ServeUnprotectedAnnotation+": 'true'}}", 1)
+
+	for _, c := range []struct {
+		name, last, unread string
+		serves             bool
+	}{
+		{"no login", gatewayManifest, gatewayManifest, true},
+		{"a new login", gatewayManifest, withLogin, false},
+		{"a new login that cannot be waived", waiving, withLogin, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			b := source.NewBuilder()
+			populateRoute(t, b, "")
+			store := func(manifest string, convert func(*unstructured.Unstructured) (*gateway.Object, bool)) {
+				u := parseUnstructured(t, manifest)
+				u.SetNamespace("default")
+				conversion := source.Convert(u, convert)
+				b.Update(func(b *source.Batch) { source.Store(b, b.GatewayAPI[model.KindGateway], conversion) })
+			}
+			store(c.last, func(u *unstructured.Unstructured) (*gateway.Object, bool) {
+				object, err := source.ConvertGatewayObject(u)
+				return object, err == nil
+			})
+			store(c.unread, panics)
+
+			wantAside(t, b.Current(), "Gateway default/g")
+			g := b.Current().GatewayAPI.Gateway(model.ObjectName{Namespace: "default", Name: "g"})
+			if got := g.Listeners[0].Valid; got != c.serves {
+				t.Errorf("the listener serves: %t, want %t", got, c.serves)
 			}
 		})
 	}

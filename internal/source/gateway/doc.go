@@ -20,7 +20,7 @@
 //	attach.go     attaches a route to its parents
 //	backend.go    resolves the backends of a route
 //	extension.go  resolves the ConfigMap with which an ExtensionRef filter protects a rule
-//	failclosed.go closes a protected route that has caused a panic
+//	failclosed.go closes a protected route or Gateway that has caused a panic
 //	policy.go     resolves BackendTLSPolicies
 //	protection.go fails closed on access restrictions that minato cannot enforce (thirdparty.go, annotation.go)
 package gateway

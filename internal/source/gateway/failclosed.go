@@ -20,13 +20,31 @@ func MayHaveProtection(u *unstructured.Unstructured) bool {
 		strings.Contains(text, string(v1.HTTPRouteFilterExternalAuth))
 }
 
-// FailClosed returns a version of a route whose rules fail all their requests. It returns nil if o is nil or no route.
+// FailClosed returns a version of a route, Gateway or ListenerSet that serves no request. It returns nil if o is nil or
+// of another kind.
 func (o *Object) FailClosed() *Object {
-	if o == nil || o.route == nil {
+	if o == nil {
 		return nil
 	}
 
-	route := *o.route
+	closed := *o.spec
+	switch {
+	case o.route != nil:
+		closed.route = closeRules(*o.route)
+	case o.gateway != nil || o.listenerSet != nil:
+		closed.newerAPIRestrictions = map[string][]string{"": {"the filters of its newest version, which is set aside"}}
+		if o.annotations != nil {
+			closed.annotations = new(*o.annotations)
+			closed.annotations.serveUnprotected = false // it never waives ExternalAuth
+		}
+	default:
+		return nil
+	}
+	return &Object{spec: &closed, reportedStatus: o.reportedStatus}
+}
+
+// closeRules returns a version of a route whose rules fail all their requests.
+func closeRules(route routeSpec) *routeSpec {
 	route.rules = model.QuarantinedRules(route.rules)
 	route.findings = new(findings)
 	for i := range route.rules {
@@ -34,10 +52,7 @@ func (o *Object) FailClosed() *Object {
 		failure := problemf(v1.RouteReasonUnsupportedValue, "%s", rule.Problem)
 		route.findings.droppedRules.add(ruleProblem(i, rule, failure))
 	}
-
-	closed := *o.spec
-	closed.route = &route
-	return &Object{spec: &closed, reportedStatus: o.reportedStatus}
+	return &route
 }
 
 // Failure describes a panic while an object was resolved.
