@@ -27,7 +27,7 @@ type Installer struct {
 	Bundle []byte
 	// Disabled removes minato's CRDs and its class, unless they are in use.
 	Disabled bool
-	// Notify tells the user why CRDs could not be installed, updated or removed.
+	// Notify tells the user why CRDs could not be installed, updated or removed, or routes not migrated.
 	Notify func(text string)
 }
 
@@ -109,7 +109,7 @@ func (i Installer) installCRDs(ctx context.Context, s *store) error {
 				"status.storedVersions; migrate its objects, or delete the CRD", crd.Name))
 			continue
 		default:
-			if err := s.migrateRoutes(ctx, old); err != nil {
+			if err := s.migrateRoutes(ctx, old, i.Notify); err != nil {
 				return err
 			}
 		}

@@ -18,8 +18,9 @@ const routesPerPage = 256
 // sessionName and cookieConfig, so their values must be in the new fields first.
 //
 // The old fields stay in the store, and the CRD is replaced only afterwards. So after a crash, an earlier release still
-// reads the same routes, and the next start of this one continues the migration.
-func (s *store) migrateRoutes(ctx context.Context, old *rawCRD) error {
+// reads the same routes, and the next start of this one continues the migration. A route that cannot be decoded is
+// skipped and reported to notify.
+func (s *store) migrateRoutes(ctx context.Context, old *rawCRD, notify func(text string)) error {
 	plural := old.Spec.names.Plural
 	hasSessions := plural == "httproutes" || plural == "grpcroutes"
 	if !hasSessions || !old.isOlderThan("v1.7.0") {
@@ -35,10 +36,17 @@ func (s *store) migrateRoutes(ctx context.Context, old *rawCRD) error {
 		}
 
 		for _, kv := range page.Kvs {
-			if err := s.migrateRoute(ctx, string(kv.Key), kv.Value); err != nil {
+			from = string(kv.Key) + "\x00"
+			migrated, err := migrateRoute(kv.Value)
+			if err != nil {
+				notify(fmt.Sprintf("the stored route %s cannot be read, so it is not migrated: %v", kv.Key, err))
+			}
+			if migrated == nil {
+				continue
+			}
+			if _, err := s.kv.Put(ctx, string(kv.Key), string(migrated)); err != nil {
 				return fmt.Errorf("migrate %s: %w", kv.Key, err)
 			}
-			from = string(kv.Key) + "\x00"
 		}
 		if !page.More {
 			return nil
@@ -46,26 +54,22 @@ func (s *store) migrateRoutes(ctx context.Context, old *rawCRD) error {
 	}
 }
 
-func (s *store) migrateRoute(ctx context.Context, key string, stored []byte) error {
+// migrateRoute returns a stored route with the fields of 1.7, or nil if it needs no change.
+func migrateRoute(stored []byte) ([]byte, error) {
 	if !bytes.Contains(stored, []byte(`"sessionPersistence"`)) {
-		return nil
+		return nil, nil
 	}
 
 	var route legacyroute.Object
 	if err := json.Unmarshal(stored, &route); err != nil {
-		return err
+		return nil, err
 	}
 	spec, _ := route["spec"].(legacyroute.Object)
 	spec, changed := legacyroute.AddNewFields(spec)
 	if !changed {
-		return nil
+		return nil, nil
 	}
 
 	route["spec"] = spec
-	migrated, err := json.Marshal(route)
-	if err != nil {
-		return err
-	}
-	_, err = s.kv.Put(ctx, key, string(migrated))
-	return err
+	return json.Marshal(route)
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path"
 	"strings"
 	"testing"
 
@@ -12,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"minato/internal/cluster/apiserver/store"
+	"minato/internal/cluster/gatewayapi"
 	"minato/internal/cluster/gatewayapi/bundle"
 )
 
@@ -119,7 +121,27 @@ func TestStoredRoutesKeepTheirSessionsAcrossTheUpgradeTo17(t *testing.T) {
 		if _, err := kv.Txn(ctx).Then(writes...).Commit(); err != nil {
 			return err
 		}
-		return current(t).Seed(ctx, kv, prefix)
+		return seedBesideABrokenRoute(ctx, current(t), kv, prefix)
 	})
 	c.wantSessions(true)
+}
+
+// seedBesideABrokenRoute runs the installer while the first stored route is not valid JSON.
+func seedBesideABrokenRoute(ctx context.Context, i gatewayapi.Installer, kv clientv3.KV, prefix string) error {
+	key := path.Join(prefix, "gateway.networking.k8s.io/httproutes/a/broken")
+	if _, err := kv.Put(ctx, key, `{"sessionPersistence"`); err != nil {
+		return err
+	}
+
+	var notes string
+	i.Notify = func(text string) { notes += text }
+	if err := i.Seed(ctx, kv, prefix); err != nil {
+		return err
+	}
+	if !strings.Contains(notes, "a/broken") {
+		return fmt.Errorf("the broken route is not reported in %q", notes)
+	}
+
+	_, err := kv.Delete(ctx, key)
+	return err
 }
