@@ -77,6 +77,10 @@ func TestBaseReportsOnlyWhatAChangeDoes(t *testing.T) {
 		database = "---\n{apiVersion: example.org/v1, kind: Database, metadata: {name: db}}\n"
 		quiet    = "new: 0 broken, 0 warnings"
 
+		external    = "{type: ExternalAuth, externalAuth: {protocol: HTTP, http: {}, backendRef: {name: web, port: 80}}}, "
+		password    = "auth-type: basic, auth-secret: users, "
+		anyOffice   = "satisfy: any, allowlist-source-range: 10.0.0.0/8"
+		denylist    = "denylist-source-range: 10.0.0.0/8"
 		listenerSet = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge}, spec: " +
 			"{gatewayClassName: minato, allowedListeners: {namespaces: {from: Same}}, listeners: [{name: a, port: 1, protocol: TCP}]}}\n" +
 			"---\n{apiVersion: gateway.networking.k8s.io/v1, kind: ListenerSet, metadata: {name: s}, spec: " +
@@ -86,6 +90,11 @@ func TestBaseReportsOnlyWhatAChangeDoes(t *testing.T) {
 	)
 	withLogin := strings.NewReplacer("protocol: HTTP}", "protocol: HTTP, filters: {requests: [{type: ExternalAuth, externalAuth: "+
 		"{protocol: HTTP, backendRef: {name: web, port: 80}, http: {allowedResponseHeaders: [X-User]}}}]}}").Replace
+	protected := func(filters, data string) string {
+		rule := "rules: [{filters: [" + filters + "{type: ExtensionRef, extensionRef: {group: '', kind: ConfigMap, name: p}}], "
+		return strings.NewReplacer("other", "minato", "rules: [{", rule).Replace(fmt.Sprintf(gateway, "http")) +
+			"---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: p}, data: {" + data + "}}\n"
+	}
 	shop := shopManifests
 	edit := func(pairs ...string) string { return strings.NewReplacer(pairs...).Replace(shop) }
 	withRanges := func(ranges string) string {
@@ -143,6 +152,18 @@ func TestBaseReportsOnlyWhatAChangeDoes(t *testing.T) {
 			shop + withLogin(fmt.Sprintf(gateway, "https")), 3, "lost its login"},
 		{"a ListenerSet loses its login", shop + withLogin(listenerSet), shop + listenerSet, 3, "lost its login"},
 		{"a listener keeps its login", shop + withLogin(listenerSet), shop + withLogin(listenerSet) + operated, 0, quiet},
+		{"satisfy any does not excuse the loss of ExternalAuth", shop + protected(external, anyOffice),
+			shop + protected("", anyOffice), 3, "lost its login"},
+		{"nor that of the allowlist beside it", shop + protected(external, anyOffice),
+			shop + protected(external, "limit-rps: '1'"), 3, "lost its allowlist"},
+		{"nor that of ExternalAuth beside a password", shop + protected(external, password+anyOffice),
+			shop + protected("", password+anyOffice), 3, "lost its login for clients on the allowlist"},
+		{"nor that of a listener's login", shop + withLogin(protected("", password+anyOffice)),
+			shop + protected("", password+anyOffice), 3, "lost its login for clients on the allowlist"},
+		{"a rule gains ExternalAuth", shop + protected("", password+anyOffice),
+			shop + protected(external, password+anyOffice), 0, quiet},
+		{"a password overrides the denylist", shop + protected("", password+denylist),
+			shop + protected("", password+denylist+", satisfy: any"), 3, "lost its denylist"},
 		{"a route loses its policy", shop + fmt.Sprintf(gateway, "https") + login, shop + fmt.Sprintf(gateway, "https"), 6,
 			"its SecurityPolicy"},
 		{"a policy shuts out replicas", shop + cartManifest, shop + cartManifest + fmt.Sprintf(policy, "cart"), 0,

@@ -142,8 +142,14 @@ func policyProtection(policy *model.RoutePolicy) (p facts.Protection) {
 	if access := policy.Access; access != nil {
 		p.Allowlist = model.Strings(access.Allow)
 		p.Denylist = model.Strings(access.Deny)
-		p.HasLogin = access.Basic != nil || access.External != nil
-		p.SatisfyAny = access.SatisfyAny && p.HasLogin && len(access.Allow) > 0
+
+		// The ExternalAuth filter of a route is no alternative to the other checks, so addRouteRule adds it.
+		p.HasLogin = access.Basic != nil || (access.External != nil && access.External.Filter == nil)
+		loginIsEnough := access.SatisfyAny && p.HasLogin
+		p.SatisfyAny = loginIsEnough && len(access.Allow) > 0
+		if loginIsEnough && len(access.Allow) == 0 {
+			p.Denylist = nil // all clients must log in, which overrides the denylist
+		}
 	}
 	return p
 }
@@ -172,8 +178,16 @@ func (l *exposureLister) addRouteRule(e exposure, route *model.Route, rule model
 	isClosed := rule.Problem != "" && rule.HasProtectionFilter()
 	e.isRedirect = isClosed || (len(rule.Backends) == 0 && rule.Problem == "")
 	e.Add(l.protections.OfObject(route.Ref, rule.Name))
-	e.Add(policyProtection(rule.Policy))
+
+	// ExternalAuth on the rule or its listener applies to all clients, so the allowlist alone is no longer enough.
 	e.HasLogin = e.HasLogin || rule.Auth != nil
+	protection := policyProtection(rule.Policy)
+	if e.HasLogin && protection.SatisfyAny {
+		protection.SatisfyAny = false
+		protection.Allowlist = nil // a password can replace it
+	}
+	e.Add(protection)
+
 	for _, backend := range rule.Backends {
 		e.backends = append(e.backends, backend.Service)
 	}
