@@ -140,15 +140,24 @@ type AuthFilter struct {
 	AfterHeaderFilter bool     // the filter runs after RequestHeaderModifier
 }
 
-// IsControlHeader reports whether a header controls the connection or the framing of a request. An ExternalAuth server
-// must not set such a header on the request to a backend.
-func IsControlHeader(name string) bool {
+// IsConnectionHeader reports whether a header is hop-by-hop or frames a message. Only the proxy itself may write it.
+func IsConnectionHeader(name string) bool {
 	switch strings.ToLower(name) {
-	case "authority", "connection", "content-length", "expect", "host", "http2-settings", "keep-alive",
-		"proxy-authenticate", "proxy-authorization", "proxy-connection", "te", "trailer", "transfer-encoding", "upgrade":
+	case "connection", "content-length", "keep-alive", "proxy-connection", "te", "trailer",
+		"transfer-encoding", "upgrade":
 		return true
 	}
 	return false
+}
+
+// IsControlHeader reports whether the Gateway API forbids an ExternalAuth server to set a header on the request to a
+// backend. It forbids more than IsConnectionHeader, which applies to header filters.
+func IsControlHeader(name string) bool {
+	switch strings.ToLower(name) {
+	case "authority", "expect", "host", "http2-settings", "proxy-authenticate", "proxy-authorization":
+		return true
+	}
+	return IsConnectionHeader(name)
 }
 
 // RouteMatch selects the requests of a rule. The service and method of a GRPCRoute are expressed as a path.

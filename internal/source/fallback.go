@@ -79,7 +79,7 @@ func kindSpecificFallback(obj metav1.Object, last any, hasLast bool) (fallback a
 		return gatewayObjectFallback(obj.(*unstructured.Unstructured), last)
 	case *GatewayConfigMap:
 		if !hasLast {
-			return MissingCAConfigMap(name, errQuarantined), description
+			return MissingGatewayConfigMap(name, errQuarantined), description
 		}
 		closed := *last // the old version could admit a client that the new one denies
 		closed.protection = nginx.Protection{Problem: errQuarantined.Error()}

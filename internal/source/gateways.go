@@ -87,9 +87,9 @@ type GatewayConfigMap struct {
 	protection nginx.Protection // in case an ExtensionRef filter names the ConfigMap
 }
 
-// MissingCAConfigMap returns a placeholder for an unavailable ConfigMap. readErr says why minato cannot read the
-// ConfigMap, and is nil if the ConfigMap does not exist.
-func MissingCAConfigMap(name model.ObjectName, readErr error) *GatewayConfigMap {
+// MissingGatewayConfigMap returns a placeholder for an unavailable ConfigMap. readErr says why minato cannot read
+// the ConfigMap, and is nil if the ConfigMap does not exist.
+func MissingGatewayConfigMap(name model.ObjectName, readErr error) *GatewayConfigMap {
 	reason := missingReason(readErr, reasonNoConfigMap)
 	return &GatewayConfigMap{
 		Name:        name,
@@ -99,9 +99,8 @@ func MissingCAConfigMap(name model.ObjectName, readErr error) *GatewayConfigMap 
 	}
 }
 
-// ConvertCAConfigMap converts a ConfigMap for all the uses of a GatewayConfigMap. It skips invalid certificates in the
-// key ca.crt.
-func ConvertCAConfigMap(configMap *corev1.ConfigMap) *GatewayConfigMap {
+// ConvertGatewayConfigMap converts a ConfigMap for all three uses. It skips invalid certificates in the key ca.crt.
+func ConvertGatewayConfigMap(configMap *corev1.ConfigMap) *GatewayConfigMap {
 	out := &GatewayConfigMap{
 		Name:        model.NameOf(configMap),
 		data:        configMap.Data,
@@ -222,18 +221,18 @@ func (j *joiner) gatewayLookups() gateway.Cluster {
 			return nil, "there is no such Secret of the type kubernetes.io/tls"
 		},
 		CAs: func(name model.ObjectName) ([][]byte, string) {
-			configMap := cmp.Or(j.GatewayConfigMaps.byName[name], MissingCAConfigMap(name, nil))
+			configMap := cmp.Or(j.GatewayConfigMaps.byName[name], MissingGatewayConfigMap(name, nil))
 			return configMap.certsDER, configMap.certProblem
 		},
 		Parameters: func(name model.ObjectName) (nginx.ParametersConfigMap, bool) {
-			configMap := cmp.Or(j.GatewayConfigMaps.byName[name], MissingCAConfigMap(name, nil))
+			configMap := cmp.Or(j.GatewayConfigMaps.byName[name], MissingGatewayConfigMap(name, nil))
 			return j.Restrictions.parameterMap(name, configMap.data, configMap.dataProblem), j.GatewayConfigMaps.isLoaded(name)
 		},
 		Protection: func(name model.ObjectName) nginx.Protection {
 			if !j.GatewayConfigMaps.isLoaded(name) {
 				return nginx.Protection{Problem: reasonNotLoaded}
 			}
-			return cmp.Or(j.GatewayConfigMaps.byName[name], MissingCAConfigMap(name, nil)).protection
+			return cmp.Or(j.GatewayConfigMaps.byName[name], MissingGatewayConfigMap(name, nil)).protection
 		},
 		Users: func(name model.ObjectName, keyPerUser bool) gateway.Users {
 			if !j.PasswordSecrets.isLoaded(name) {

@@ -298,10 +298,10 @@ func gatewayInputs() []Input {
 		Kind:        ConfigMapKind,
 		DiffRefs:    diffGatewayRefs,
 		OnForbidden: ForbiddenFailClosed,
-		Converter: newConverter(ConvertCAConfigMap, func(b *Batch) *Objects[*GatewayConfigMap] {
+		Converter: newConverter(ConvertGatewayConfigMap, func(b *Batch) *Objects[*GatewayConfigMap] {
 			return &b.GatewayConfigMaps
 		}).
-			withPlaceholder(MissingCAConfigMap),
+			withPlaceholder(MissingGatewayConfigMap),
 	}}
 
 	for _, kind := range gateway.AllKinds() {

@@ -35,7 +35,7 @@ func TestARouteIsClosedAndUnsyncedUntilItsProtectionIsRead(t *testing.T) {
 	}
 	expect("closed", false)
 
-	configMap := source.ConvertCAConfigMap(&corev1.ConfigMap{
+	configMap := source.ConvertGatewayConfigMap(&corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "p"},
 		Data:       map[string]string{"auth-type": "basic", "auth-secret": "users"},
 	})

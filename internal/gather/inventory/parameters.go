@@ -54,7 +54,7 @@ func (c *collector) setGatewayParameters(ctx context.Context, b *source.Batch) {
 		for _, ref := range []model.ObjectRef{classParameters, gatewayParameters} {
 			configMap, unseenReason := c.readParameters(ctx, ref)
 			if configMap != nil {
-				b.GatewayConfigMaps.Set(source.ConvertCAConfigMap(configMap))
+				b.GatewayConfigMaps.Set(source.ConvertGatewayConfigMap(configMap))
 			}
 			if unseenReason != "" {
 				gateways.addAssumptionf(o, "the parameters of %s in %s: %s", o, ref, unseenReason)

@@ -46,7 +46,7 @@ func (c *collector) setProtection(ctx context.Context, b *source.Batch, ref mode
 		return unseenReason
 	}
 
-	b.GatewayConfigMaps.Set(source.ConvertCAConfigMap(configMap))
+	b.GatewayConfigMaps.Set(source.ConvertGatewayConfigMap(configMap))
 	return c.gateways.unseenReason(ref) // a manifest may have variables
 }
 

@@ -105,10 +105,6 @@ func isValidHeaderName(name string) bool {
 	return httpguts.ValidHeaderFieldName(name)
 }
 
-// connectionHeaders lists the hop-by-hop and framing headers, which only the proxy itself may write. Each name has a
-// space on both sides.
-const connectionHeaders = " connection content-length keep-alive proxy-connection te trailer transfer-encoding upgrade "
-
 // readHeaderFilter converts a header modifier to a list of changes. A removal becomes a change to the empty value.
 func (r *ruleReader) readHeaderFilter(api *v1.HTTPHeaderFilter) []model.Header {
 	var changes []model.Header
@@ -116,7 +112,7 @@ func (r *ruleReader) readHeaderFilter(api *v1.HTTPHeaderFilter) []model.Header {
 		switch {
 		case !isValidHeaderName(change.Name) || !httpguts.ValidHeaderFieldValue(value):
 			r.failUnsupported("header %q has a name or a value that HTTP does not allow", change.Name)
-		case strings.Contains(connectionHeaders, " "+strings.ToLower(change.Name)+" "):
+		case model.IsConnectionHeader(change.Name):
 			r.ignoredSettings = append(r.ignoredSettings, "the change of header "+change.Name+", which the proxy writes itself")
 		default:
 			change.Value = literalTemplate(value)

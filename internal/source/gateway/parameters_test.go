@@ -229,7 +229,7 @@ func TestWhileNewParametersAreUnreadTheOldOnesStayButNotTheirTrust(t *testing.T)
 			b.Namespaces.Replace(nil)
 			b.Secrets.Replace(nil)
 			b.GatewayAPI.Replace(objects)
-			b.GatewayConfigMaps.Set(source.ConvertCAConfigMap(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "a",
+			b.GatewayConfigMaps.Set(source.ConvertGatewayConfigMap(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "a",
 				Name: "p"},
 				Data: map[string]string{"enable-real-ip": "true", "proxy-real-ip-cidr": "0.0.0.0/0", "hsts": "true"}}))
 		})
