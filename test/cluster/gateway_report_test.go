@@ -19,8 +19,14 @@ type gatewayResults struct {
 	UnsupportedFeatures []string
 }
 
+// declinedFeatures are the features that minato does not claim; docs/reference/gateway.md gives the reasons.
+var declinedFeatures = []string{
+	"ClusterTrustBundle", "GatewayAddressRoutability", "GatewayAddressRoutabilityCluster", "GatewayListenerFilters",
+	"HTTPRouteExternalAuth", "HTTPRouteExternalAuthForwardBody", "HTTPRouteExternalAuthHTTP",
+}
+
 // gatewayFaults lists the reasons why a report is not good enough. The suite itself also ends well if it skips tests,
-// or if it runs none. A whole run must have every profile and every feature.
+// or if it runs none. A whole run must have every profile, and every feature but the declined ones.
 func gatewayFaults(report string, whole bool) (faults []string) {
 	var read struct {
 		Profiles []struct {
@@ -38,8 +44,9 @@ func gatewayFaults(report string, whole bool) (faults []string) {
 		if failed, skipped := core.Failed+more.Failed, core.Skipped+more.Skipped; failed+skipped > 0 {
 			faults = append(faults, fmt.Sprintf("%s: %d failed, %d skipped", p.Name, failed, skipped))
 		}
-		if whole && len(p.Extended.UnsupportedFeatures) > 0 {
-			faults = append(faults, fmt.Sprintf("%s lacks the features %v", p.Name, p.Extended.UnsupportedFeatures))
+		isDeclined := func(feature string) bool { return slices.Contains(declinedFeatures, feature) }
+		if lacking := slices.DeleteFunc(p.Extended.UnsupportedFeatures, isDeclined); whole && len(lacking) > 0 {
+			faults = append(faults, fmt.Sprintf("%s lacks the features %v", p.Name, lacking))
 		}
 		if core.Passed > 0 && more.Passed > 0 {
 			missing = slices.DeleteFunc(missing, func(name string) bool { return name == p.Name })
@@ -63,7 +70,7 @@ func TestOnlyACompleteGatewayReportIsGoodEnough(t *testing.T) {
 		{"", "", ""},
 		{"Passed: 2", "Passed: 2, Failed: 1", "GATEWAY-HTTP: 1 failed, 0 skipped"},
 		{"Passed: 1", "Passed: 1, Skipped: 3", "GATEWAY-HTTP: 0 failed, 3 skipped"},
-		{"extended: {", "extended: {unsupportedFeatures: [A], ", "GATEWAY-HTTP lacks the features [A]"},
+		{"extended: {", "extended: {unsupportedFeatures: [A, ClusterTrustBundle], ", "GATEWAY-HTTP lacks the features [A]"},
 		{"Passed: 1", "", "the profiles [GATEWAY-HTTP] have not passed"},
 		{"GATEWAY-UDP", "MESH-HTTP", "the profiles [GATEWAY-UDP] have not passed"},
 		{good, "", "no test has passed"},

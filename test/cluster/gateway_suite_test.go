@@ -96,7 +96,6 @@ func runGatewaySuite(t *testing.T, from netns.NS, kubeconfig, keep string) {
 		"-conformance-profiles=" + strings.Join(gatewayProfiles, ","), "-report-output=" + report,
 		"-organization=minato", "-project=minato", "-version=" + *gatewayVersion,
 		"-url=https://example.com/minato", "-contact=https://example.com/minato/issues",
-		"-allow-crds-mismatch", // the suite is that of 1.6, and the CRDs are those of 1.7
 		// The pool of both clusters begins with the usable address. Other Gateways get theirs from its end.
 		"-usable-address=172.30.0.200", "-unusable-address=192.0.2.50",
 	}, strings.Fields(*gatewayFlags)...)...)
