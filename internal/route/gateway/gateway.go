@@ -214,6 +214,7 @@ func (c *Compiled) addListener(port *table.Port, listener *model.Listener) {
 		Auth:  compileListenerAuth(c.api.Gateway(port.Owner), listener),
 	})
 	port.TLS = listener.Protocol != model.ListenHTTP
+	port.HasListenerAuth = port.HasListenerAuth || len(listener.Auth) > 0
 	port.HasPassthrough = port.HasPassthrough || listener.Protocol == model.ListenTLS
 }
 

@@ -97,8 +97,12 @@ func (p *Port) Lookup(req Request, vars Variables) Result {
 // ListenerAuth returns the checks that a request must pass before Lookup. It returns none for a request that Lookup
 // rejects because it has no listener, or is misdirected.
 func (p *Port) ListenerAuth(req Request) []ListenerAuth {
+	if p == nil || !p.HasListenerAuth {
+		return nil
+	}
+
 	listener := p.Listener(req.Host)
-	if listener == nil || len(listener.Auth) == 0 || p.isMisdirected(&req, listener) {
+	if listener == nil || p.isMisdirected(&req, listener) {
 		return nil
 	}
 	return listener.Auth

@@ -85,6 +85,8 @@ type Port struct {
 	HealthRule  *Rule // answers load balancer health checks, which name no served host; may be nil
 	// HasPassthrough is true if any host uses TLS passthrough. The proxy must then buffer the start of each connection.
 	HasPassthrough bool
+	// HasListenerAuth is true if any listener has Auth. Without it, a request needs no second lookup of its listener.
+	HasListenerAuth bool
 }
 
 // Listener holds the hosts for a subset of the names served on a port. A request belongs to the listener whose pattern
