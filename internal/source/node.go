@@ -44,6 +44,23 @@ func ConvertNode(node *corev1.Node) *model.Node {
 	return out
 }
 
+// ConvertNodeOrFallback is like ConvertNode, but returns the fallback for a Node whose conversion panics. It is for
+// Nodes that do not reach the Builder through an Input.
+func ConvertNodeOrFallback(node *corev1.Node) *model.Node {
+	conversion := Convert(node, func(n *corev1.Node) (*model.Node, bool) { return ConvertNode(n), true })
+	if conversion.failure == nil {
+		return conversion.value
+	}
+	fallback, _, _ := conversionFallback[*model.Node](node, nil, false)
+	return fallback
+}
+
+// ReplaceNodes replaces all Nodes with those from the controller's node list.
+func (b *Batch) ReplaceNodes(nodes []*model.Node) {
+	delete(b.quarantined, &b.Nodes) // the controller reports the Nodes that it has quarantined
+	b.Nodes.Replace(nodes)
+}
+
 // parseNodeAddrs returns the InternalIPs of a Node as primary, and its ExternalIPs as external, without duplicates. If
 // the Node has no InternalIP, its ExternalIPs are returned as primary instead.
 func parseNodeAddrs(addresses []corev1.NodeAddress) (primary, external []netip.Addr) {

@@ -3,6 +3,7 @@
 package agent_test
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -79,6 +80,7 @@ func (a *account) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // answer reports whether it has answered the request itself.
 func (a *account) answer(w http.ResponseWriter, r *http.Request, namespace, resource, name string) bool {
 	body, _ := io.ReadAll(r.Body)
+	r.Body = io.NopCloser(bytes.NewReader(body)) // for the API, if this function does not answer
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	right := resource

@@ -1,6 +1,7 @@
 package chart
 
 import (
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -212,5 +213,69 @@ func TestDNSReadsAllPodsOnlyOnRequest(t *testing.T) {
 		if watches != want || flagged != want {
 			t.Errorf("%q: the permission is %t, and the flag %t", values, watches, flagged)
 		}
+	}
+}
+
+// The node list decides who announces an IP, and which IPs a Service may not take.
+func TestOnlyTheControllerWritesTheNodeList(t *testing.T) {
+	names := []string{"minato-node-list"}
+	for shard := range 8 {
+		names = append(names, fmt.Sprint("minato-node-list-", shard))
+	}
+
+	for values, hasController := range map[string]bool{
+		"":                                      true,
+		"agent: {components: [proxy]}":          true,
+		"controller: {enabled: false}":          false,
+		"agent: {components: [proxy, ingress]}": false,
+	} {
+		all := installation{values: values}.objects(t)
+		for _, name := range names {
+			if exists := all["ConfigMap minato-system/"+name] != nil; exists != hasController {
+				t.Errorf("with %q, ConfigMap %s exists: %t", values, name, exists)
+			}
+		}
+
+		for _, account := range []string{"minato-system/minato-agent", "kube-system/minato-dns",
+			"minato-system/minato-ingress", "minato-system/minato-controller"} {
+			var writable, watchable []string
+			for _, r := range all.rules(t, account) {
+				if !slices.Contains(r.Resources, "configmaps") {
+					continue
+				}
+				if slices.ContainsFunc(r.Verbs, func(v string) bool { return v != "get" && v != "list" && v != "watch" }) {
+					writable = append(writable, fmt.Sprint(r.Verbs, r.ResourceNames))
+				}
+				if slices.Contains(r.Verbs, "list") && slices.Contains(r.Verbs, "watch") {
+					watchable = append(watchable, fmt.Sprint(r.ResourceNames))
+				}
+			}
+
+			var want []string
+			if account == "minato-system/minato-controller" && hasController {
+				want = []string{fmt.Sprint([]string{"patch"}, names)}
+			}
+			if !slices.Equal(writable, want) {
+				t.Errorf("with %q, %s may write the ConfigMaps %v, want %v", values, account, writable, want)
+			}
+			if account == "minato-system/minato-agent" && slices.Contains(watchable, fmt.Sprint(names)) != hasController {
+				t.Errorf("with %q, agents may watch the ConfigMaps %v", values, watchable)
+			}
+		}
+	}
+}
+
+// With these, agents tell a controller that is away from an older one that will never renew the node list.
+func TestAgentsCanIdentifyTheLeadingController(t *testing.T) {
+	all := installation{}.objects(t)
+	if !slices.ContainsFunc(all.rules(t, "minato-system/minato-agent"), func(r rbacv1.PolicyRule) bool {
+		return slices.Equal(r.ResourceNames, []string{"minato"}) && slices.Equal(r.Verbs, []string{"get"})
+	}) {
+		t.Error("agents may not read the controller's Lease")
+	}
+
+	controller := get[*appsv1.Deployment](t, all, "Deployment minato-system/minato-controller").Spec.Template.Spec
+	if !slices.ContainsFunc(controller.Containers[0].Env, func(e corev1.EnvVar) bool { return e.Name == "POD_NAME" }) {
+		t.Error("two controllers on one node would have the same identity")
 	}
 }

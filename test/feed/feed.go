@@ -2,8 +2,8 @@
 // protobuf, with streamed lists (KEP-3157) as the real one has them. Clients of the real thing cannot tell, and a
 // change reaches them as soon as it is set.
 //
-// It validates nothing, by default knows no selectors (every client sees all objects of a resource), takes
-// no writes but forgets them politely (Events, status), and asks nobody who he is.
+// It validates nothing, by default knows no selectors (every client sees all objects of a resource), forgets
+// all writes (Events, status) except patches of the node list, and asks nobody who he is.
 package feed
 
 import (
@@ -25,6 +25,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes/scheme"
+
+	"minato/internal/source/nodelist"
 )
 
 // Object is what can be set.
@@ -137,6 +139,10 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 
 // ServeHTTP is the API.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.Method == http.MethodPatch && strings.Contains(r.URL.Path, "/configmaps/"+nodelist.HeaderName) {
+		s.patchNodeList(w, r)
+		return
+	}
 	if r.Method != http.MethodGet {
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusCreated)

@@ -16,6 +16,10 @@
 {{- $_ := set $values "tolerations" (concat $tolerations ($values.tolerations | default list)) -}}
 {{- $pods := dict "root" . "values" $values "priority" "system-cluster-critical" "labels" $labels
   "config" (include (print .Template.BasePath "/config.yaml") .) -}}
+{{- $nodeList := list "minato-node-list" -}}
+{{- range until 8 -}}
+  {{- $nodeList = append $nodeList (print "minato-node-list-" .) -}}
+{{- end -}}
 # The controller works for the whole cluster, so that the account of the nodes needs no rights for that.
 apiVersion: v1
 kind: ServiceAccount
@@ -24,6 +28,34 @@ metadata: {name: minato-controller, namespace: {{ $namespace }}}
 apiVersion: v1
 kind: Secret # the controller fills it with the key of the heartbeats, and with the addresses of the API
 metadata: {name: minato-shared, namespace: {{ $namespace }}}
+{{- range $nodeList }}
+---
+apiVersion: v1
+kind: ConfigMap # in a large cluster, the controller fills it with Nodes, so that the agents need not watch them
+metadata: {name: {{ . }}, namespace: {{ $namespace }}}
+{{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: minato-node-list, namespace: {{ $namespace }}}
+rules:
+- apiGroups: [""]
+  resources: [configmaps]
+  resourceNames: {{ toJson $nodeList }}
+  verbs: [list, watch]
+---
+{{ include "minato.agentBinding" (dict "root" . "role" "minato-node-list" "namespace" $namespace) }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: minato-controller-lease, namespace: kube-system}
+rules:
+- apiGroups: [coordination.k8s.io]
+  resources: [leases] # shows agents with a stale node list whether a controller of an earlier release has taken over
+  resourceNames: [minato]
+  verbs: [get]
+---
+{{ include "minato.agentBinding" (dict "root" . "role" "minato-controller-lease" "namespace" "kube-system") }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -54,6 +86,10 @@ rules:
   resources: [secrets]
   resourceNames: [minato-shared]
   verbs: [list, watch, update]
+- apiGroups: [""]
+  resources: [configmaps]
+  resourceNames: {{ toJson $nodeList }}
+  verbs: [patch]
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
   resourceNames: [minato-nodes]

@@ -12,7 +12,7 @@
 //	initialsync.go   tracks the initial sync with the API server
 //	kubeproxy.go     adopts kube-proxy's settings, and detects its leftover rules
 //	ranges.go        validates Service ranges, so that they cannot cut off the cluster
-//	nodewatch.go     decides whether to watch all Nodes or only the local one
+//	nodewatch.go     decides whether to watch all Nodes, only the local one, or the controller's node list
 //	startupprobe.go  the startup probe
 //
 // The package links neither the code of Kubernetes itself nor etcd.
@@ -110,6 +110,7 @@ type agent struct {
 	initialSync        initialSyncState
 	serviceRanges      serviceRanges
 	nodeWatch          *nodeWatchScope
+	nodeList           *kube.NodeList // nil without a controller
 	api                statuswriter.API
 	eventRecorder      *statuswriter.EventRecorder
 	dns                *node.DNS            // nil if the dns component is disabled
@@ -167,10 +168,11 @@ func (a *agent) start() (err error) {
 	}
 
 	components := a.Components
-	// Heartbeats and all components except the proxy need this node's addresses at startup, and a watch on all Nodes. The
-	// proxy alone needs neither, because it reads the addresses from each snapshot.
+	// Heartbeats and all components except the proxy need this node's addresses at startup, and all Nodes. The proxy
+	// alone needs neither, because it reads the addresses from each snapshot.
 	needsAddrs := components != Components{Proxy: true} || heartbeatKey != nil
 	a.nodeWatch = newNodeWatchScope(a.api, !needsAddrs)
+	a.nodeList = a.newNodeList()
 	if err := a.startServiceRangeWatch(); err != nil {
 		return err
 	}
@@ -193,6 +195,7 @@ func (a *agent) start() (err error) {
 
 		watchOpts := components.watchOptions()
 		watchOpts.WatchGateways = components.Ingress && a.EnableGatewayAPI
+		watchOpts.NodeList = a.nodeList
 		if a.nodeWatch.canWatchLocalOnly(ctx, a.serviceRanges.flagRanges) {
 			watchOpts.LocalNode = a.NodeName
 			watchOpts.AllNodesNeeded = a.nodeWatch.allNodesNeeded

@@ -31,6 +31,9 @@ func (a *agent) reportServing() {
 	if a.Components.Proxy {
 		p.ProxySettings = a.Proxy.KubeProxySettings
 	}
+	if a.nodeList != nil {
+		p.CheckNodeList = a.nodeList.CheckFresh
+	}
 	if a.heartbeat != nil {
 		members := a.newHeartbeatMemberLister()
 		p.SendsHeartbeats = func() bool { return len(members()) > 0 }

@@ -8,16 +8,22 @@ import (
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/run/allocator"
 	"minato/internal/source/kube"
+	"minato/internal/source/nodelist"
 	"minato/internal/statuswriter"
 )
 
-const (
-	// maxSmallClusterNodes is the largest cluster in which the agent always watches all Nodes, because that is cheap.
-	maxSmallClusterNodes = 100
-	// nodeListTimeout keeps an unresponsive API server from delaying startup.
-	nodeListTimeout = 20 * time.Second
-)
+// nodeListTimeout keeps an unresponsive API server from delaying startup.
+const nodeListTimeout = 20 * time.Second
+
+// newNodeList returns the configuration for reading the controller's node list, or nil if there is no controller.
+func (c Config) newNodeList() *kube.NodeList {
+	if c.ControllerSecretDir == "" {
+		return nil
+	}
+	return &kube.NodeList{Namespace: c.AgentNamespace, LocalNode: c.NodeName, LeaderLease: allocator.LeaseName()}
+}
 
 // nodeWatchScope decides whether a proxy-only agent can watch just its own Node, as kube-proxy does. The agent needs
 // other Nodes only to check that no Service range overlaps them. In a large cluster, one list per new range does that.
@@ -52,7 +58,7 @@ func (s *nodeWatchScope) canWatchLocalOnly(ctx context.Context, ranges []netip.P
 	total, overlapping, err := kube.CountNodes(ctx, s.api.Client, func(n *model.Node) bool {
 		return rangesOverlapNode(ranges, n)
 	})
-	s.watchesLocalNodeOnly = err == nil && total > maxSmallClusterNodes && overlapping == 0
+	s.watchesLocalNodeOnly = err == nil && total > nodelist.MaxSmallClusterNodes && overlapping == 0
 	if !s.watchesLocalNodeOnly { // err needs no logging, because the Node watch logs its own errors
 		close(s.allNodesNeeded)
 	}

@@ -41,6 +41,8 @@ type Process struct {
 	IsLeader       *atomic.Bool
 	UsesController bool                     // a controller pod does the leader's work
 	ProxySettings  *model.KubeProxySettings // nil if the proxy component is disabled
+	// CheckNodeList returns an error while an agent's Nodes come from a list that the controller does not renew.
+	CheckNodeList func() error
 	// SendsHeartbeats reports whether an agent sends heartbeats now.
 	SendsHeartbeats func() bool
 }

@@ -55,6 +55,12 @@ func (p *Process) buildReport() report.Pod {
 		}
 	}
 
+	if p.CheckNodeList != nil {
+		if err := p.CheckNodeList(); err != nil {
+			r.Warnings = append(r.Warnings, report.ComponentError{Part: "Nodes", Error: err.Error()})
+		}
+	}
+
 	if p.Node == nil {
 		return r
 	}

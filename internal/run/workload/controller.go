@@ -11,6 +11,7 @@ import (
 	"minato/internal/source"
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter/agentsecret"
+	"minato/internal/statuswriter/nodepublisher"
 )
 
 // ControllerConfig configures the controller pod, which does the cluster-wide work so that agents need no permissions
@@ -63,4 +64,16 @@ func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
 		})
 	}
 	return components, kube.WatchOptions{WatchLoadBalancing: pools != nil}
+}
+
+// publishNodes maintains the node list for the agents of a large cluster, until ctx is done.
+func (w *workload) publishNodes(ctx context.Context) error {
+	publisher := nodepublisher.Publisher{
+		API:       w.api,
+		Builder:   w.snapshotBuilder,
+		Namespace: w.AgentNamespace,
+		Identity:  w.PodName,
+		NodeName:  w.Controller.NodeName,
+	}
+	return publisher.Run(ctx)
 }

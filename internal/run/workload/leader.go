@@ -62,7 +62,7 @@ func (w *workload) runAsLeader(ctx context.Context) {
 	defer w.isLeader.Store(false)
 
 	if w.Controller != nil {
-		w.api.RunWriters(ctx, w.allocator.Writers()...)
+		w.api.RunWriters(ctx, append(w.allocator.Writers(), w.publishNodes)...)
 		return
 	}
 

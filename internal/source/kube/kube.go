@@ -79,6 +79,8 @@ type WatchOptions struct {
 	SkipNodes bool   // watch no Nodes, for processes that do not need them
 	// AllNodesNeeded is closed to switch from watching LocalNode to watching all Nodes. It may be nil.
 	AllNodesNeeded <-chan struct{}
+	// NodeList replaces the watch of all Nodes while the controller publishes them. It may be nil.
+	NodeList *NodeList
 }
 
 // WatchAll selects all kinds of objects.
@@ -130,6 +132,8 @@ func (w *watcher) run(ctx context.Context, b *source.Builder, opts WatchOptions)
 			wg.Go(func() { w.watchReferenced(ctx, b, in) })
 		case in.IsOneOf(source.NodeKind) && opts.LocalNode != "":
 			wg.Go(func() { w.watchLocalNode(ctx, b, opts.LocalNode, opts.AllNodesNeeded) })
+		case in.IsOneOf(source.NodeKind) && opts.NodeList != nil:
+			wg.Go(func() { w.followNodeList(ctx, opts.NodeList) })
 		default:
 			wg.Go(func() { w.watchList(ctx, in) })
 		}

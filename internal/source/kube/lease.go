@@ -39,13 +39,17 @@ func watchSingleObject[T runtime.Object](
 	ctx context.Context, listWatch cache.ListerWatcher, expectedType T, name model.ObjectName,
 	onChange func(T), onForbidden func(error),
 ) {
+	reflector := cache.NewReflector(listWatch, expectedType, newSingleObjectStore(name, onChange), 0)
+	runOptionalReflector(ctx, reflector, time.Minute, onForbidden)
+}
+
+// newSingleObjectStore returns a store that calls onChange with every version of the named object.
+func newSingleObjectStore[T runtime.Object](name model.ObjectName, onChange func(T)) *cache.UndeltaStore {
 	var store *cache.UndeltaStore
 	store = cache.NewUndeltaStore(func([]any) {
-		item, _, _ := store.GetByKey(name.String())
+		item, _, _ := store.GetByKey(cache.NewObjectName(name.Namespace, name.Name).String())
 		obj, _ := item.(T) // nil if the object does not exist
 		onChange(obj)
 	}, cache.MetaNamespaceKeyFunc)
-
-	reflector := cache.NewReflector(listWatch, expectedType, store, 0)
-	runOptionalReflector(ctx, reflector, time.Minute, onForbidden)
+	return store
 }
