@@ -6,6 +6,7 @@
 //	TestNode         memory and processor time of a node, idle and while endpoints change
 //	TestNodeChanges  what a change of one of 5,000 Nodes costs an agent
 //	TestIdleProxies  the requests and the memory of an idle proxy among 5,000 Nodes
+//	TestNodeWatches  what the Nodes' status reports cost a real API server for each agent, with and without the node list
 //	TestProxies      the first sync of a proxy, and one changed endpoint
 //	TestConnections  what a connection through a Service costs
 //	TestPolicies     what NetworkPolicies cost a change of a pod and a connection, beside kube-router's engine

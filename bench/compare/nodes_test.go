@@ -126,7 +126,21 @@ func (r *running) anonymous() (mb float64) {
 type counted struct {
 	api               http.Handler
 	requests, watches atomic.Int64
+	bytes             atomic.Int64 // of response bodies
 }
+
+// countingWriter counts the bytes of a response.
+type countingWriter struct {
+	http.ResponseWriter
+	bytes *atomic.Int64
+}
+
+func (w countingWriter) Write(p []byte) (int, error) {
+	w.bytes.Add(int64(len(p)))
+	return w.ResponseWriter.Write(p)
+}
+
+func (w countingWriter) Flush() { w.ResponseWriter.(http.Flusher).Flush() }
 
 func (c *counted) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if c.requests.Add(1); r.URL.Query().Has("watch") {
@@ -139,29 +153,39 @@ func (c *counted) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		<-r.Context().Done()
 		return
 	}
-	c.api.ServeHTTP(w, r)
+	c.api.ServeHTTP(countingWriter{w, &c.bytes}, r)
 }
 
 // TestIdleProxies prints what proxies ask of the API, and what they cost, while nothing changes but the status that
-// each kubelet reports every five minutes. They run at the same time, each on a node of its own.
+// each kubelet reports every five minutes. They run at the same time, each on a node of its own. With
+// -other-agents, other builds run with the chart's components too.
 func TestIdleProxies(t *testing.T) {
 	needPrograms(t)
 	c := newLarge(*nodeCount)
 	c.addAgentService()
+	c.publishNodes(t)
 	asCharted := peer{name: "minato, the chart's defaults", args: func(kubeconfig, dir string) []string {
 		key := write(dir, "key", strings.Repeat("k", 32))
 		return append(minato("proxy,loadbalancer", 0).args(kubeconfig, dir), "--heartbeat-key-file", key,
 			"--controller-dir", dir)
 	}}
+	withoutKey := peer{name: "minato, without a heartbeat key", args: func(kubeconfig, dir string) []string {
+		return append(minato("proxy,loadbalancer", 0).args(kubeconfig, dir), "--controller-dir", dir)
+	}}
 	type idle struct {
 		peer
 		*running
 		counted
-		atStart int64
-		before  time.Duration
+		atStart      int64
+		bytesAtStart int64
+		before       time.Duration
+	}
+	peers := append(proxies(), asCharted, withoutKey)
+	for _, file := range otherBuilds() {
+		peers = append(peers, asCharted.builtAs(file), withoutKey.builtAs(file))
 	}
 	var all []*idle
-	for _, p := range append(proxies(), asCharted) {
+	for _, p := range peers {
 		if !p.wanted() {
 			continue
 		}
@@ -175,7 +199,7 @@ func TestIdleProxies(t *testing.T) {
 	}
 	time.Sleep(*period)
 	for _, p := range all {
-		p.atStart, p.before = p.requests.Load(), p.cpu()
+		p.atStart, p.bytesAtStart, p.before = p.requests.Load(), p.bytes.Load(), p.cpuClock(t).read(t)
 	}
 	reports := time.NewTicker(5 * time.Minute / time.Duration(c.nodes))
 	defer reports.Stop()
@@ -183,10 +207,12 @@ func TestIdleProxies(t *testing.T) {
 		<-reports.C
 		c.Set(simulatedNode(1 + i%(c.nodes-1)))
 	}
-	fmt.Printf("| %d Nodes, %s | requests at the start | while idle | watches | RSS MB | anonymous | kernel | CPU | |\n%s|\n",
-		c.nodes, *idleTime, strings.Repeat("|---", 9))
+	fmt.Printf("| %d Nodes, %s | requests at the start | while idle | kB at the start | while idle | watches | RSS MB "+
+		"| anonymous | kernel | CPU | |\n%s|\n", c.nodes, *idleTime, strings.Repeat("|---", 11))
 	for _, p := range all {
-		fmt.Printf("| %s | %d | %d | %d | %.0f | %.0f | %.0f | %s | load %s |\n", p.name, p.atStart,
-			p.requests.Load()-p.atStart, p.watches.Load(), p.rss(), p.anonymous(), p.kernelMemory(), p.cpu()-p.before, load())
+		cpu := (p.cpuClock(t).read(t) - p.before).Round(time.Millisecond)
+		fmt.Printf("| %s | %d | %d | %.0f | %.1f | %d | %.0f | %.0f | %.0f | %s | load %s |\n", p.name, p.atStart,
+			p.requests.Load()-p.atStart, float64(p.bytesAtStart)/1000, float64(p.bytes.Load()-p.bytesAtStart)/1000,
+			p.watches.Load(), p.rss(), p.anonymous(), p.kernelMemory(), cpu, load())
 	}
 }
