@@ -178,7 +178,7 @@ images: ## make the test images from Debian packages
 	go run ./test/images
 
 ##@ Test on other systems and releases
-.PHONY: test-cluster test-vm test-packages test-apps test-shop test-installs test-upgrade cross
+.PHONY: test-cluster test-vm test-packages test-apps test-shop test-observers test-installs test-upgrade cross
 
 test-cluster: build ## test minato on clusters of kubeadm (needs micromamba); RUN=regex chooses tests; HOLD=1 keeps each cluster until Ctrl+C; RELEASE=bin/release
 	@scripts/setup cluster
@@ -204,6 +204,10 @@ test-shop: build ## as root: plant twelve faults in a shop, and check that the d
 	@scripts/setup cluster
 	MINATO_BIN=$(CURDIR)/$(BIN) go test -vet=off -count=1 -v -timeout $(if $(HOLD),0,90m) -run 'TestShop/$(RUN)' ./test/shop \
 		-args $(if $(HOLD),-hold) $(FLAGS)
+
+test-observers: ## as root: fail nodes among 120 real agents, and among 5,000 simulated ones (20 minutes); AGENTS=120, FLAGS=-idle=2m
+	MINATO_OBSERVERS=1 go test -count=1 -v -timeout 30m -run FiveThousand ./internal/loadbalancer/announce/heartbeat/observer
+	MINATO_OBSERVERS=$(or $(AGENTS),120) go test -vet=off -count=1 -v -timeout 30m ./test/observers -args $(FLAGS)
 
 test-installs: build ## build MetalLB and other systems from source, install them on `minato up` and use them (20 minutes)
 	cd test/installs && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) \

@@ -10,8 +10,8 @@ import (
 // show which nodes have a live agent.
 const AgentServiceName = "minato-agent"
 
-// MaxHeartbeatNodes is the largest cluster in which agents exchange heartbeats. Every agent sends them to all others,
-// which does not scale further. Larger clusters rely on the Node conditions alone.
+// MaxHeartbeatNodes is the largest cluster in which every agent sends heartbeats to all others, which does not scale
+// further. In a larger cluster, each node has a few observers.
 const MaxHeartbeatNodes = 100
 
 // maxLeaderCandidates is the number of agents that take part in leader election.

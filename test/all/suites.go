@@ -58,6 +58,7 @@ func suites(top string) ([]suite, error) {
 			released(tests("test-vm", guests, "TestHome/arm64", "TestREADME/arm64"))},
 		{"real applications behind Ingresses and a Gateway", targets("test-apps")},
 		{"the dashboard, with twelve faults in a shop", targets("test-shop")},
+		{"node failures in a large cluster", targets("test-observers")},
 		{"other projects' charts", targets("test-installs")},
 		{"random changes, kills and power cuts",
 			append(targets("stress", "stress-connections"), tests("stress-instance", stresses)...)},

@@ -69,7 +69,7 @@ func (c *cluster) isNodeDown(name string) bool {
 // silentNodes returns the dead nodes, as seen by the first agent that exchanges heartbeats.
 func silentNodes(status installed.Status) []string {
 	for _, p := range status.Pods {
-		if p.Report != nil && p.Report.SendsHeartbeats {
+		if p.Report != nil && (p.Report.SendsHeartbeats || p.Report.UsesObservers) {
 			return model.DeadNodes(p.Node, report.PeersFromHeartbeats(p.Report.Heartbeats))
 		}
 	}

@@ -172,10 +172,12 @@ func (f *findings) checkCrossPodState(s Status) {
 		f.addOrOK("heartbeats", "all are received, among "+plural.Count(len(senders), "agent"), checklist.Warn,
 			fmt.Sprintf("check the nodes, that UDP port %d is open between them, and that all agents have the same key",
 				model.HeartbeatPort), heartbeatWarnings(s.Pods)...)
-	// The cluster is small enough for heartbeats, but no agent sends them.
-	case agents > 1 && agents <= model.MaxHeartbeatNodes:
+	case slices.ContainsFunc(s.Pods, func(p PodStatus) bool { return p.Report != nil && p.Report.UsesObservers }):
+		f.addOrOK("heartbeats", "no node has a verdict of its observers", checklist.Warn,
+			fmt.Sprintf("check these nodes, and that UDP port %d is open", model.HeartbeatPort), verdictWarnings(s.Pods)...)
+	case agents > 1:
 		f.add("heartbeats", checklist.Warn,
-			"with up to 100 nodes, create the Secret minato-heartbeat; see docs/guides/loadbalancer.md",
+			"create the Secret minato-heartbeat; see docs/guides/loadbalancer.md",
 			"the agents send no heartbeats, so traffic leaves a failed node only when it becomes NotReady")
 	}
 

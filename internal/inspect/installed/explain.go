@@ -80,14 +80,18 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 	}
 
 	// Adopt the agent's view of which nodes are alive.
-	if agentReport.SendsHeartbeats {
-		peers := report.PeersFromHeartbeats(agentReport.Heartbeats)
-		deadNodes := model.DeadNodes(agent.Node, peers)
+	peers := report.PeersFromHeartbeats(agentReport.Heartbeats)
+	deadNodes := model.DeadNodes(agent.Node, peers)
+	if agentReport.SendsHeartbeats || len(deadNodes) > 0 {
 		w.Snapshot = w.Snapshot.WithPeers(peers).WithDeadNodes(deadNodes, model.EmptySnapshot())
 		for _, name := range deadNodes {
 			reader.errsByNode[name] = errors.New("no heartbeats come from the node") // a query would only time out
 		}
-		notes.notes = append(notes.notes, heartbeatNote(agent.Node, agentReport.Heartbeats))
+		note := heartbeatNote(agent.Node, agentReport.Heartbeats)
+		if agentReport.UsesObservers {
+			note = "no heartbeats from " + joinTruncated(deadNodes) + " reach most of their observers"
+		}
+		notes.notes = append(notes.notes, note)
 	}
 
 	if agentReport.Serves(report.ComponentIngress) {

@@ -253,7 +253,24 @@ func heartbeatWarnings(pods []PodStatus) (warnings []string) {
 	for _, node := range slices.Sorted(maps.Keys(missedBy)) {
 		warnings = append(warnings, fmt.Sprintf("no heartbeats from %s reach %s", node, joinTruncated(missedBy[node])))
 	}
-	return warnings
+	return append(warnings, verdictWarnings(pods)...)
+}
+
+// verdictWarnings returns a warning for each node on which an agent of a large cluster has read a verdict.
+func verdictWarnings(pods []PodStatus) (warnings []string) {
+	for _, p := range pods {
+		if p.Report == nil || !p.Report.UsesObservers {
+			continue
+		}
+		for _, h := range p.Report.Heartbeats {
+			if h.State == report.HeartbeatDead {
+				warnings = append(warnings, fmt.Sprintf("no heartbeats from %s reach most of its observers", h.Node))
+			}
+		}
+	}
+
+	slices.Sort(warnings)
+	return slices.Compact(warnings)
 }
 
 // mergeAddresses fills s.Addresses with one row per LoadBalancer IP. The report of the announcing node takes precedence

@@ -39,9 +39,11 @@ type Pod struct {
 	Revision    uint64            `json:"revision"` // of the pod's own snapshot; not comparable between pods
 	NumServices int               `json:"services"`
 	Components  []ComponentStatus `json:"components,omitempty"`
-	// SendsHeartbeats is false if there is no heartbeat key, or if the cluster is too large for heartbeats.
+	// SendsHeartbeats is false if there is no heartbeat key, or if the cluster is so large that it uses observers.
 	SendsHeartbeats bool        `json:"sendsHeartbeats,omitempty"`
 	Heartbeats      []Heartbeat `json:"heartbeats,omitempty"` // omits the agents that were never heard from
+	// UsesObservers is true in a large cluster with a heartbeat key. Heartbeats then lists only the failed nodes.
+	UsesObservers bool `json:"usesObservers,omitempty"`
 	// Addresses are the load balancer addresses that this node is elected to announce. The leader's report has all
 	// addresses of the cluster.
 	Addresses []Address `json:"addresses,omitempty"`

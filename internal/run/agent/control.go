@@ -37,6 +37,7 @@ func (a *agent) reportServing() {
 	if a.heartbeat != nil {
 		members := a.newHeartbeatMemberLister()
 		p.SendsHeartbeats = func() bool { return len(members()) > 0 }
+		p.UsesObservers = a.heartbeat.UsesObservers
 	}
 
 	a.Run("revisions", func(ctx context.Context) error { return a.statusBoard.Follow(ctx, a.snapshotBuilder) })

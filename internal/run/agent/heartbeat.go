@@ -41,7 +41,7 @@ func (c Config) HeartbeatKey() ([]byte, error) {
 }
 
 // startHeartbeats exchanges heartbeats with the other agents, so that new connections and load balancer addresses move
-// off a failed node within a second. It also publishes failed nodes for the DNS and Ingress pods.
+// off a failed node within a second or two. It also publishes failed nodes for the DNS and Ingress pods.
 //
 // It returns a source whose snapshots include the heartbeat state. A nil key disables heartbeats; otherwise self must
 // have an address.
@@ -57,11 +57,14 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	}
 	publisherCfg := deadnodes.Config{Client: a.api.Client, Namespace: a.AgentNamespace, Log: a.Log}
 	publisher := deadnodes.NewPublisher(publisherCfg, self.Name, isNodeReady)
+	verdicts := deadnodes.NewVerdictStore(publisherCfg, self.Name)
 
 	a.heartbeat = heartbeat.New(heartbeat.Config{
-		Self:    heartbeat.Member{Name: self.Name, Addr: self.Addrs[0]},
-		Key:     key,
-		Members: a.newHeartbeatMemberLister(),
+		Self:     heartbeat.Member{Name: self.Name, Addr: self.Addrs[0]},
+		Key:      key,
+		Members:  a.newHeartbeatMemberLister(),
+		Snapshot: a.snapshotBuilder.Current,
+		Verdicts: verdicts,
 		OnChange: func(m heartbeat.Membership) {
 			view.SetPeers(m.Peers)
 			publisher.SetMembership(m)
@@ -69,6 +72,7 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	})
 
 	a.Run("silent nodes", publisher.Run)
+	a.Run("verdicts", verdicts.Run)
 	a.Run("peers", view.Run)
 	if a.Components.LoadBalancer {
 		a.Run("links", func(ctx context.Context) error {

@@ -11,7 +11,7 @@ import (
 	"minato/internal/source"
 )
 
-func TestOnlyClustersOfUpToAHundredNodesHaveHeartbeats(t *testing.T) {
+func TestOnlyClustersOfUpToAHundredNodesHaveHeartbeatsBetweenAll(t *testing.T) {
 	a := newAgent(t, "172.30.0.11", netip.MustParseAddrPort("172.30.0.10:6443"))
 	members := a.newHeartbeatMemberLister()
 	if all := members(); len(all) != 1 || all[0].Name != "node1" || !all[0].KnownDown {

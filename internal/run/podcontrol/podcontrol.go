@@ -43,8 +43,10 @@ type Process struct {
 	ProxySettings  *model.KubeProxySettings // nil if the proxy component is disabled
 	// CheckNodeList returns an error while an agent's Nodes come from a list that the controller does not renew.
 	CheckNodeList func() error
-	// SendsHeartbeats reports whether an agent sends heartbeats now.
+	// SendsHeartbeats reports whether an agent sends heartbeats to all others now.
 	SendsHeartbeats func() bool
+	// UsesObservers reports whether an agent exchanges heartbeats only with a few others now.
+	UsesObservers func() bool
 }
 
 // Server serves a pod's control socket. It outlives agent restarts, so it can explain why an agent is not serving. It

@@ -97,6 +97,10 @@ func (p *Process) buildReport() report.Pod {
 		r.Heartbeats = report.HeartbeatsFromPeers(snapshot.Peers)
 		r.Warnings = append(r.Warnings, linkDownWarnings(snapshot, p.Node.Name())...)
 	}
+	if p.UsesObservers != nil && p.UsesObservers() {
+		r.UsesObservers = true
+		r.Heartbeats = report.HeartbeatsFromPeers(snapshot.Peers)
+	}
 
 	r.Addresses = p.announcedAddresses()
 	r.Sessions = p.Board.BGPSessions()

@@ -12,6 +12,9 @@
 //   - Any agent that still receives the node's heartbeats a second later removes it, and so does the node's own agent.
 //   - After 90 s, the Node's conditions show whether it is dead. Readers then ignore the entry, even if no agent is
 //     left to remove it.
+//
+// In a cluster that uses observers, the agents read the Lease too. Its entries are then verdicts, in an annotation of
+// their own; see VerdictStore.
 package deadnodes
 
 import (
@@ -26,6 +29,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"minato/internal/loadbalancer/announce/heartbeat/observer"
 	"minato/internal/model"
 	"minato/internal/source/kube"
 	"minato/internal/sys/wake"
@@ -35,11 +39,13 @@ import (
 const (
 	LeaseName           = "minato-nodes"
 	DeadNodesAnnotation = "minato.io/silent-nodes"
+	// VerdictsAnnotation holds the verdicts of observers, as JSON. Earlier releases neither read nor change it.
+	VerdictsAnnotation = "minato.io/verdicts"
 )
 
 const (
 	// entryTTL is how long a node listed in the Lease counts as dead, from when this process first sees it there.
-	entryTTL = 90 * time.Second
+	entryTTL = observer.VerdictTTL
 	// A starting process ignores the nodes listed in a Lease that was last written more than abandonedLeaseAge ago. The
 	// value is generous, because the write time comes from another node's clock.
 	abandonedLeaseAge = 5 * time.Minute
@@ -59,6 +65,7 @@ type leaseState struct {
 	mu          sync.Mutex
 	lease       *coordinationv1.Lease // nil if there is none
 	listedSince map[string]time.Time  // when each node was first seen in the Lease; nil until the first read
+	verdicts    []seenVerdict
 }
 
 func newLeaseState() *leaseState { return &leaseState{changed: wake.New()} }
@@ -96,6 +103,7 @@ func (r *leaseState) set(lease *coordinationv1.Lease) {
 		}
 	}
 
+	r.verdicts = readVerdicts(lease, r.verdicts, time.Now())
 	r.lease = lease
 	r.listedSince = since
 	r.changed.Notify()
@@ -106,6 +114,21 @@ func (r *leaseState) get() (*coordinationv1.Lease, map[string]time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.lease, r.listedSince
+}
+
+// deadSince returns when each node was last added to the Lease, by a single agent or by a verdict with a quorum.
+func (r *leaseState) deadSince() map[string]time.Time {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	since := map[string]time.Time{}
+	maps.Copy(since, r.listedSince)
+	for _, v := range r.verdicts {
+		if v.isValid && v.seenAt.After(since[v.Node]) {
+			since[v.Node] = v.seenAt
+		}
+	}
+	return since
 }
 
 // timerForNextAge returns a channel that fires as soon as any time in since becomes as old as one of ages. It returns
@@ -136,7 +159,7 @@ func Watch(ctx context.Context, cfg Config, changed func([]model.Peer)) {
 	watching.Go(func() { r.watch(ctx, cfg) })
 	var last []model.Peer
 	for {
-		_, since := r.get()
+		since := r.deadSince()
 		now := time.Now()
 		var peers []model.Peer
 		var nodes []string

@@ -67,6 +67,9 @@ func NewPublisher(cfg Config, node string, ready func(node string) bool) *Publis
 
 // SetMembership tells the Publisher which agents are alive. It does not block, and may be called from any goroutine.
 func (p *Publisher) SetMembership(m heartbeat.Membership) {
+	if m.FromVerdicts {
+		m = heartbeat.Membership{} // these peers come from the Lease, and must not be written back
+	}
 	p.membership.Store(&m)
 	p.state.changed.Notify()
 }
@@ -180,28 +183,34 @@ func (p *Publisher) staggerDelay(m *heartbeat.Membership) time.Duration {
 
 // writeLease creates the Lease, or updates base, to list the nodes. It fails if another agent has written the Lease
 // since base was read.
-func (p *Publisher) writeLease(ctx context.Context, base *coordinationv1.Lease, nodes []string) (err error) {
+func (p *Publisher) writeLease(ctx context.Context, base *coordinationv1.Lease, nodes []string) error {
+	err := p.cfg.writeAnnotation(ctx, base, p.nodeName, DeadNodesAnnotation, strings.Join(nodes, ","))
+	if err == nil {
+		p.cfg.Log.Info("published the silent nodes", "nodes", nodes)
+	}
+	return err
+}
+
+// writeAnnotation creates the Lease, or updates base, with one annotation changed. writer is the name of this node.
+func (c Config) writeAnnotation(ctx context.Context, base *coordinationv1.Lease, writer, key, value string) error {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 
-	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: p.cfg.Namespace, Name: LeaseName}}
+	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: c.Namespace, Name: LeaseName}}
 	if base != nil {
 		lease = base.DeepCopy()
 	}
 
-	metav1.SetMetaDataAnnotation(&lease.ObjectMeta, DeadNodesAnnotation, strings.Join(nodes, ","))
-	lease.Spec.HolderIdentity = &p.nodeName
+	metav1.SetMetaDataAnnotation(&lease.ObjectMeta, key, value)
+	lease.Spec.HolderIdentity = &writer
 	lease.Spec.RenewTime = new(metav1.NowMicro())
 
-	leases := leader.NewLeaseClient(p.cfg.Client).Leases(p.cfg.Namespace)
+	leases := leader.NewLeaseClient(c.Client).Leases(c.Namespace)
+	var err error
 	if base == nil {
 		_, err = leases.Create(ctx, lease, metav1.CreateOptions{})
 	} else {
 		_, err = leases.Update(ctx, lease, metav1.UpdateOptions{})
-	}
-
-	if err == nil {
-		p.cfg.Log.Info("published the silent nodes", "nodes", nodes)
 	}
 	return err
 }

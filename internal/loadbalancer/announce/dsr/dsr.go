@@ -231,8 +231,10 @@ func (a *Applier) shouldKeepInheritedRules(next *model.Snapshot) bool {
 	default:
 	}
 
-	// Start the warm-up when the previous process is gone, and the snapshot contains heartbeat states.
-	if a.cfg.PredecessorDone == nil && a.warmupStartedAt.IsZero() && len(next.Peers) > 0 {
+	// Start the warm-up when the previous process is gone, and the snapshot contains heartbeat states. A large cluster
+	// has none for healthy nodes.
+	heartbeatsStarted := len(next.Peers) > 0 || next.NodeCount() > model.MaxHeartbeatNodes
+	if a.cfg.PredecessorDone == nil && a.warmupStartedAt.IsZero() && heartbeatsStarted {
 		a.warmupStartedAt = time.Now()
 	}
 

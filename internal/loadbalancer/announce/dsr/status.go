@@ -23,7 +23,8 @@ func (a *Applier) findFallbackReason(family *familyState, announcement *announce
 	case a.unsupportedErr != nil:
 		return a.unsupportedErr.Error()
 	case a.snapshot.NodeCount() > model.MaxHeartbeatNodes:
-		return fmt.Sprintf("it sends no heartbeats in a cluster of more than %d nodes", model.MaxHeartbeatNodes)
+		return fmt.Sprintf("it does not exchange heartbeats with all nodes in a cluster of more than %d nodes",
+			model.MaxHeartbeatNodes)
 	}
 	return family.linkFallbackReason(announcement)
 }

@@ -15,8 +15,10 @@
 // the other agents. Agents that share a process use RunInLockstep, which is immune to delays.
 //
 // The result is added to the agent's snapshots (model.Peer). Package announce then moves addresses, and model.Select
-// skips the endpoints of dead nodes. Because every agent sends to every other one, the number of packets becomes a
-// problem with many hundreds of nodes.
+// skips the endpoints of dead nodes.
+//
+// Sending to every other agent does not scale. Above model.MaxHeartbeatNodes, package observer decides instead, and
+// this package only carries its messages.
 //
 // # Messages
 //
@@ -34,6 +36,9 @@
 //
 // While one of the sender's interfaces is down, the version is 3, and the name is followed by a zero byte and
 // model.LANInterfaces as JSON. Older agents would discard such a message, so it is only sent to agents that support it.
+//
+// The messages of package observer have version 4. The name is followed by a zero byte, the kind, a byte of flags, and
+// nine bytes for each vote: the node's ID and the finding.
 //
 // The highest bits of the message number advertise the sender's capabilities:
 //
@@ -65,6 +70,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"minato/internal/loadbalancer/announce/heartbeat/observer"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
 )
@@ -106,10 +112,13 @@ type Membership struct {
 	// SuspectsLocalFault is true if a peer has timed out while most peers' heartbeats are late. The fault is then probably
 	// in this node or its network, and not in that peer.
 	SuspectsLocalFault bool
+	// FromVerdicts is true in a cluster that uses observers. Peers then lists only the nodes that are not healthy.
+	FromVerdicts bool
 }
 
 func (m Membership) equal(other Membership) bool {
 	return slices.Equal(m.Peers, other.Peers) &&
+		m.FromVerdicts == other.FromVerdicts &&
 		m.TieBreakerReachable == other.TieBreakerReachable &&
 		m.SuspectsLocalFault == other.SuspectsLocalFault
 }
@@ -125,6 +134,11 @@ type Config struct {
 	TieBreaker Member
 	// OnChange is called after every change of the Membership, never concurrently. It is nil for an agent that only sends.
 	OnChange func(Membership)
+
+	// Snapshot and Verdicts enable observers, for the time in which Members returns nil because the cluster is too large.
+	// Set both or neither.
+	Snapshot func() *model.Snapshot
+	Verdicts VerdictStore
 }
 
 // Heartbeat sends and receives the heartbeats of one agent. Its methods are safe for concurrent use.
@@ -141,6 +155,7 @@ type Heartbeat struct {
 	sessionID        uint64
 	lastSentSequence uint64                  // the sequence number of the last heartbeat, with the capability bits
 	replayGuards     map[string]*replayGuard // keyed by member name
+	observation      *observation            // nil unless the cluster uses observers
 
 	localLinks linkDebouncer
 	sentLinks  linkReport            // the interface state that is sent; zero if any live peer is too old for it
@@ -197,6 +212,10 @@ func (h *Heartbeat) MayHaveFailedOver() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
+	if h.observation != nil {
+		return false // only a verdict moves addresses, and the Membership reports it
+	}
+
 	started := !h.detector.evaluatedAt.IsZero()
 	return started && (h.detector.ownState != model.PeerHealthy || h.detector.hasStalled(h.now()))
 }
@@ -226,6 +245,7 @@ func (h *Heartbeat) Run(ctx context.Context) error {
 		}
 	}
 
+	h.sayGoodbye()
 	err = conn.Close()
 	<-receiverDone
 	return err
@@ -266,7 +286,12 @@ func (h *Heartbeat) runRound(conn *net.UDPConn, sender packetSender) {
 		return
 	}
 	members := h.cfg.Members()
-	membership := h.computeMembership(conn, members)
+	var membership Membership
+	if h.needsObservers(members) {
+		membership = h.observe(conn, sender)
+	} else {
+		membership = h.computeMembership(conn, members)
+	}
 	changed := !membership.equal(h.lastReported)
 	h.lastReported = membership
 	h.mu.Unlock()
@@ -295,6 +320,10 @@ func (h *Heartbeat) runRound(conn *net.UDPConn, sender packetSender) {
 // computeMembership returns the current state, interfaces and capabilities of every peer. It first reads the ICMP
 // errors from conn, which reveal stopped agents. The caller must hold h.mu.
 func (h *Heartbeat) computeMembership(conn *net.UDPConn, members []Member) Membership {
+	if h.observation != nil {
+		h.stopObservation()
+	}
+
 	closedAddrs := readClosedPortErrors(conn)
 	for _, member := range members {
 		if slices.Contains(closedAddrs, member.Addr) {
@@ -325,7 +354,10 @@ func (h *Heartbeat) sendHeartbeat(sender packetSender, to netip.Addr, receiverSe
 	}
 	h.mu.Unlock()
 
-	packet := msg.marshalSigned(h.signer)
+	sendPacket(sender, msg.marshalSigned(h.signer), to)
+}
+
+func sendPacket(sender packetSender, packet []byte, to netip.Addr) {
 	dst := netip.AddrPortFrom(to, Port)
 	if _, err := sender.WriteToUDPAddrPort(packet, dst); err != nil {
 		// Retry once: the error may be an ICMP error about an earlier packet to another agent.
@@ -378,7 +410,13 @@ func (h *Heartbeat) handlePacket(sender packetSender, packet []byte, from netip.
 	paused := h.paused
 	echoesSession := msg.receiverSessionID == h.sessionID
 	accepted := !paused && echoesSession && h.replayGuardFor(msg.senderName).accept(msg)
-	if accepted {
+	usesObservers := h.observation != nil || msg.isForObservers()
+	switch {
+	case accepted && usesObservers:
+		h.handleObserverMessage(sender, msg, from.Addr().Unmap())
+	case !paused && !echoesSession && usesObservers:
+		h.sendToObserver(sender, from.Addr().Unmap(), msg.senderSessionID, observer.Message{Kind: observer.Ack})
+	case accepted:
 		h.detector.recordHeartbeat(msg.senderName, msg.state, h.now())
 		h.peerLinks[msg.senderName] = h.peerLinks[msg.senderName].decodeIfChanged(msg.encodedLinks)
 	}
@@ -387,7 +425,7 @@ func (h *Heartbeat) handlePacket(sender packetSender, packet []byte, from netip.
 	if paused || accepted {
 		return ""
 	}
-	if !echoesSession {
+	if !echoesSession && !usesObservers {
 		// The peer does not know this agent's session ID yet, so send it a heartbeat right away.
 		h.sendHeartbeat(sender, from.Addr().Unmap(), msg.senderSessionID, supportsLinkReports(msg.sequenceNumber))
 	}
@@ -400,5 +438,9 @@ func (h *Heartbeat) isMember(name string, addr netip.Addr) bool {
 		return false
 	}
 	matches := func(m Member) bool { return m.Name == name && m.Addr == addr }
-	return matches(h.cfg.TieBreaker) || slices.ContainsFunc(h.cfg.Members(), matches)
+	members := h.cfg.Members()
+	if h.needsObservers(members) {
+		return h.isObservedNode(name, addr)
+	}
+	return matches(h.cfg.TieBreaker) || slices.ContainsFunc(members, matches)
 }

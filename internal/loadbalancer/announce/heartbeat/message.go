@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"minato/internal/loadbalancer/announce/heartbeat/observer"
 	"minato/internal/model"
 )
 
@@ -18,13 +19,21 @@ type message struct {
 	receiverSessionID uint64 // 0 if the sender does not know it yet
 	sequenceNumber    uint64 // increases with every message; its top bits are the capability bits
 	senderName        string
-	encodedLinks      string // an encoded linkReport
+	encodedLinks      string           // an encoded linkReport
+	observer          observer.Message // zero unless the version is versionForObservers
 }
 
+func (m message) isForObservers() bool { return m.observer.Kind != 0 }
+
 const (
-	magic            = "mnto"
-	version          = 2
-	versionWithLinks = 3 // the version of a message that contains a link report
+	magic               = "mnto"
+	version             = 2
+	versionWithLinks    = 3 // the version of a message that contains a link report
+	versionForObservers = 4 // the version of a message of package observer
+
+	heardFlag  = 1 << 0
+	listedFlag = 1 << 1
+	voteLen    = 8 + 1
 
 	versionOffset = len(magic)
 	stateOffset   = versionOffset + 1
@@ -61,7 +70,44 @@ func (m message) marshalSigned(s *signer) []byte {
 		b = append(b, 0)
 		b = append(b, m.encodedLinks...)
 	}
+	if m.isForObservers() {
+		b[versionOffset] = versionForObservers
+		b = append(b, 0)
+		b = appendObserverMessage(b, m.observer)
+	}
 	return append(b, s.sign(b)...)
+}
+
+func appendObserverMessage(b []byte, m observer.Message) []byte {
+	var flags byte
+	if m.Heard {
+		flags |= heardFlag
+	}
+	if m.Listed {
+		flags |= listedFlag
+	}
+
+	b = append(b, byte(m.Kind), flags)
+	for _, vote := range m.Votes {
+		b = binary.BigEndian.AppendUint64(b, uint64(vote.Node))
+		b = append(b, byte(vote.Finding))
+	}
+	return b
+}
+
+func parseObserverMessage(b []byte) (m observer.Message, ok bool) {
+	if len(b) < 2 {
+		return m, false
+	}
+
+	m = observer.Message{Kind: observer.Kind(b[0]), Heard: b[1]&heardFlag != 0, Listed: b[1]&listedFlag != 0}
+	for b = b[2:]; len(b) >= voteLen; b = b[voteLen:] {
+		node := observer.ID(binary.BigEndian.Uint64(b))
+		m.Votes = append(m.Votes, observer.Vote{Node: node, Finding: observer.Finding(b[voteLen-1])})
+	}
+
+	isKnownKind := m.Kind >= observer.Ping && m.Kind <= observer.Goodbye
+	return m, isKnownKind && len(b) == 0 && len(m.Votes) <= observer.MaxSubjects
 }
 
 // parseMessage decodes a message without verifying its signature. It returns false if the packet is malformed.
@@ -79,12 +125,16 @@ func parseMessage(b []byte) (msg message, ok bool) {
 		senderName:        string(b[headerLen : len(b)-sha256.Size]),
 	}
 
-	// Accept only the two known versions. In versionWithLinks, a zero byte and a link report follow the name.
+	// Accept only the known versions. In versionWithLinks, a zero byte and a link report follow the name.
 	switch b[versionOffset] {
 	case version:
 		ok = true
 	case versionWithLinks:
 		msg.senderName, msg.encodedLinks, ok = strings.Cut(msg.senderName, "\x00")
+	case versionForObservers:
+		name, body, _ := strings.Cut(msg.senderName, "\x00")
+		msg.senderName = name
+		msg.observer, ok = parseObserverMessage([]byte(body))
 	}
 	// An agent never reports itself as dead or stopped, so reject those states, which sort after PeerPartitioned.
 	return msg, ok && len(msg.senderName) <= maxNameLen && msg.state <= model.PeerPartitioned

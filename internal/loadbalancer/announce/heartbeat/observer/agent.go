@@ -1,0 +1,372 @@
+// Package observer decides which nodes have failed in a cluster that is too large for heartbeats between all agents. It
+// does no I/O and reads no clock, so that a simulation can run the same code as the agents.
+//
+//	node ◄─ Ping ── its 5 observers ── Report ─► 5 recorders ── Verdict ─► Lease ─► all agents, DNS and Ingress pods
+//	     ── Ack ──►
+//
+// An observer only votes. A recorder turns the votes of most of a node's observers into a verdict, and nobody acts
+// before that verdict is in the Lease. The accused node removes its verdict if most of its observers hear it.
+//
+// docs/reference/heartbeats.md lists the rules and times. The ring and the messages are a protocol between releases.
+package observer
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"minato/internal/model"
+)
+
+const (
+	// Interval is the time between two calls of Agent.Tick.
+	Interval = 200 * time.Millisecond
+	// VerdictTTL is how long a verdict is in force. By then, Kubernetes has marked a dead node NotReady.
+	VerdictTTL = 90 * time.Second
+
+	// maxMissedPings is the number of unanswered pings in a row that make a node silent. Counting pings, and not time,
+	// keeps an observer from holding its own stall against others.
+	maxMissedPings = 4
+	timeout        = maxMissedPings * Interval
+
+	// confirmTimeout is how long an agent that the API reports as ready may take to send its first answer.
+	confirmTimeout = 5 * time.Second
+	// recoveryDelay is how long a node must answer before its observers vote to lift its verdict.
+	recoveryDelay = 3 * time.Second
+	// refuteDelay is how long most observers must have heard a node before it removes its own verdict. It exceeds
+	// recoveryDelay, so that a recorder can lift the verdicts of a whole rack in one write.
+	refuteDelay = 5 * time.Second
+
+	// Changed votes are sent in every round of reportBurst, because packets get lost, and then once per reportInterval.
+	reportBurst    = time.Second
+	reportInterval = 2 * time.Second
+
+	// isolationWindow is how long after its last contact an agent may conclude that it is cut off. An API outage long
+	// after a firewall has blocked all heartbeats must not make every node withdraw its addresses.
+	isolationWindow = 10 * time.Second
+)
+
+// Kind is the type of a Message.
+type Kind uint8
+
+// The kinds of messages.
+const (
+	Ping    Kind = iota + 1 // an observer asks for an Ack
+	Ack                     // the sender is alive
+	Report                  // all votes of an observer; it replaces the previous Report
+	Goodbye                 // the sender exits, and its node keeps running
+)
+
+// Message is what agents send to each other.
+type Message struct {
+	Kind   Kind
+	Heard  bool   // in a Ping: the observer receives the node's answers
+	Listed bool   // in a Ping: the observer has read a verdict on the node
+	Votes  []Vote // in a Report
+}
+
+// Vote is an observer's finding about one node. There is no vote about a node that needs no attention.
+type Vote struct {
+	Node    ID
+	Finding Finding
+}
+
+// Finding is the content of a Vote.
+type Finding uint8
+
+// The findings.
+const (
+	Silent      Finding = iota + 1 // the node has stopped answering
+	Recovered                      // the node has a verdict, but answers
+	Unconfirmed                    // the node's agent may be of a release that does not know these rules
+)
+
+// Listing holds the verdicts in the Lease, by node.
+type Listing map[ID]Entry
+
+// Entry is a verdict as one reader sees it.
+type Entry struct {
+	Node    string
+	InForce bool // false if the verdict has expired or lacks a quorum
+}
+
+// Input is what an agent knows from the API.
+type Input struct {
+	Listing        Listing
+	APIUnreachable bool // the last probe has failed; see Decision.ProbeAPI
+}
+
+// Decision is the result of one round.
+type Decision struct {
+	Add    []Verdict // to be written to the Lease
+	Remove []ID      // to be removed from the Lease
+	Hold   Hold      // why this agent, as a recorder, adds no verdicts
+
+	// Self is PeerDead if there is a verdict on this node, and PeerPartitioned if the node reaches neither another agent
+	// nor the API. In both cases, it must withdraw its addresses.
+	Self     model.PeerState
+	ProbeAPI bool // no agent is heard, so the caller should find out whether the API answers
+}
+
+// Sender sends a message to an agent. It must not call the sending Agent.
+type Sender func(to ID, m Message)
+
+// Agent is one agent in its three roles: as an observed node, as an observer, and perhaps as a recorder. It is not safe
+// for concurrent use. All times are durations since an arbitrary moment.
+type Agent struct {
+	self         ID
+	ring         *Ring
+	ringRevision int
+	send         Sender
+	now          time.Duration // the time of the last Tick
+
+	observers  []observerState
+	hasContact bool          // another agent has been heard since this one joined the ring
+	contactAt  time.Duration // when another agent was last heard
+	unheardAt  time.Duration // when most observers last failed to confirm that they hear this node
+	isolated   bool
+
+	trustObserversAt  time.Duration // see hasVerdict
+	trustOwnCopyUntil time.Duration // see hasVerdict
+
+	subjects       []subject
+	recorders      []ID
+	votes          []Vote
+	burstEndsAt    time.Duration
+	repeatReportAt time.Duration
+
+	recorder *recorder // nil unless this agent is a recorder
+}
+
+// observerState is the last Ping from one of this node's observers.
+type observerState struct {
+	id                    ID
+	pingedAt              time.Duration
+	pinged, heard, listed bool
+}
+
+// NewAgent returns the Agent of a node. The caller keeps ring up to date.
+func NewAgent(self ID, ring *Ring, send Sender, now time.Duration) *Agent {
+	return &Agent{self: self, ring: ring, send: send, now: now, unheardAt: now}
+}
+
+// Receive handles an authenticated message.
+func (a *Agent) Receive(from ID, m Message) {
+	a.hasContact = true
+	a.contactAt = a.now
+
+	switch m.Kind {
+	case Ping:
+		for i := range a.observers {
+			if a.observers[i].id == from {
+				a.observers[i] = observerState{id: from, pingedAt: a.now, pinged: true, heard: m.Heard, listed: m.Listed}
+			}
+		}
+		// Answer every agent, because its view of the ring may be older or newer than this one's.
+		a.send(from, Message{Kind: Ack})
+	case Ack:
+		if s := a.findSubject(from); s != nil {
+			s.recordAck(a.now)
+		}
+	case Goodbye:
+		a.recordExit(from)
+	case Report:
+		if a.recorder != nil {
+			a.recorder.reports[from] = report{votes: m.Votes, receivedAt: a.now}
+		}
+	}
+}
+
+// RecordClosedPort records an ICMP "port unreachable" from an address.
+func (a *Agent) RecordClosedPort(addr netip.Addr) {
+	for _, s := range a.subjects {
+		if member, _ := a.ring.Lookup(s.id); member.Addr == addr {
+			a.recordExit(s.id)
+		}
+	}
+}
+
+// recordExit records that a node is up, but its agent has exited. The node's silence then leads to no verdict, because
+// the next agent may be of an earlier release, which never answers.
+func (a *Agent) recordExit(node ID) {
+	if s := a.findSubject(node); s != nil && s.state != exited {
+		*s = subject{id: node, state: exited, since: a.now}
+	}
+}
+
+// Leave tells this node's observers that the agent exits.
+func (a *Agent) Leave() {
+	for _, o := range a.observers {
+		a.send(o.id, Message{Kind: Goodbye})
+	}
+}
+
+// Tick runs one round: it votes, pings, and returns what the caller must do.
+func (a *Agent) Tick(now time.Duration, in Input) Decision {
+	heardLastRound := a.hasContact && a.contactAt == a.now
+	stalled := now-a.now >= timeout
+	a.now = now
+	if stalled {
+		a.forgetTimeBeforeStall()
+	}
+	if a.ringRevision != a.ring.revision {
+		a.followRing()
+	}
+
+	wellConnected := a.hearsMostNeighbours()
+	a.vote(in.Listing, wellConnected)
+	for i := range a.subjects {
+		s := &a.subjects[i]
+		ping := Message{Kind: Ping, Heard: s.isAnswering(), Listed: in.Listing[s.id].InForce}
+		s.missedPings++
+		a.send(s.id, ping)
+	}
+	if heardLastRound {
+		a.ackMissingPings()
+	}
+
+	var d Decision
+	if a.recorder != nil {
+		d = a.recorder.decide(now, a.ring, in.Listing, wellConnected)
+	}
+	a.judgeSelf(&d, in)
+	return d
+}
+
+// forgetTimeBeforeStall keeps a stall of this process from looking like a network failure, and drops outdated votes.
+func (a *Agent) forgetTimeBeforeStall() {
+	if !a.isolated {
+		a.contactAt = a.now
+	}
+	if a.recorder != nil {
+		a.recorder = newRecorder(a.recorder.rank, a.now)
+	}
+}
+
+// followRing takes this agent's roles from the ring. It keeps what it knows about the neighbours that remain.
+func (a *Agent) followRing() {
+	a.ringRevision = a.ring.revision
+
+	var subjects []subject
+	for _, id := range a.ring.subjectsOf(a.self) {
+		if known := a.findSubject(id); known != nil {
+			subjects = append(subjects, *known)
+		} else {
+			subjects = append(subjects, subject{id: id, since: a.now})
+		}
+	}
+	a.subjects = subjects
+
+	var observers []observerState
+	for _, id := range a.ring.observersOf(a.self) {
+		if i := slices.IndexFunc(a.observers, func(o observerState) bool { return o.id == id }); i >= 0 {
+			observers = append(observers, a.observers[i])
+		} else {
+			observers = append(observers, observerState{id: id})
+		}
+	}
+	a.observers = observers
+
+	// Nobody pings a node that is not on the ring, so silence then says nothing about its network.
+	if _, onRing := a.ring.Lookup(a.self); !onRing {
+		a.hasContact = false
+	}
+
+	a.recorders = a.ring.recorders()
+	rank := slices.Index(a.recorders, a.self)
+	switch {
+	case rank < 0:
+		a.recorder = nil
+	case a.recorder == nil:
+		a.recorder = newRecorder(rank, a.now)
+	default:
+		a.recorder.rank = rank
+	}
+}
+
+// ackMissingPings answers the observers whose pings do not arrive, although other packets do. During a handover, two
+// agents share the port, and the other one may be of an earlier release that drops its share of the pings.
+func (a *Agent) ackMissingPings() {
+	for _, o := range a.observers {
+		if o.pinged && a.now-o.pingedAt > timeout/2 {
+			a.send(o.id, Message{Kind: Ack})
+		}
+	}
+}
+
+// hearsMostNeighbours reports whether at least half of the subjects and observers that were heard before are still
+// heard. If not, the fault is probably on this agent's side.
+func (a *Agent) hearsMostNeighbours() bool {
+	var heard, known int
+	for _, s := range a.subjects {
+		if s.state == confirmed {
+			known++
+		}
+		if s.isAnswering() {
+			heard++
+		}
+	}
+
+	for _, o := range a.observers {
+		if o.pinged {
+			known++
+		}
+		if a.isPinging(o) {
+			heard++
+		}
+	}
+	return heard > 0 && 2*heard >= known
+}
+
+func (a *Agent) isPinging(o observerState) bool { return o.pinged && a.now-o.pingedAt <= timeout }
+
+// judgeSelf adds to d whether this node must withdraw its addresses, and whether it refutes its verdict.
+func (a *Agent) judgeSelf(d *Decision, in Input) {
+	if !a.mostObservers(func(o observerState) bool { return o.heard }) {
+		a.unheardAt = a.now
+	}
+
+	listed := in.Listing[a.self].InForce
+	if listed && a.now-a.unheardAt >= refuteDelay {
+		d.Remove = append(d.Remove, a.self)
+	}
+
+	silence := a.now - a.contactAt
+	d.ProbeAPI = a.hasContact && silence > timeout && (a.isolated || silence <= isolationWindow)
+	a.isolated = d.ProbeAPI && in.APIUnreachable
+
+	hasVerdict := a.hasVerdict(listed)
+	switch {
+	case a.isolated:
+		d.Self = model.PeerPartitioned
+	case hasVerdict:
+		d.Self = model.PeerDead
+	}
+}
+
+// hasVerdict reports whether the other agents act on a verdict on this node. listed is what this agent's own copy of
+// the Lease says. That copy is outdated if the watch has failed, so the observers' copies count too.
+func (a *Agent) hasVerdict(listed bool) bool {
+	seemsLifted := a.mostObservers(func(o observerState) bool { return o.heard && !o.listed })
+	if !listed || !seemsLifted {
+		a.trustOwnCopyUntil = a.now + timeout // the observers may read a new verdict a little later
+	}
+	if listed {
+		a.trustObserversAt = a.now + VerdictTTL
+		return a.now < a.trustOwnCopyUntil
+	}
+
+	// If this agent has seen its verdict come and go, then the outdated copies are those of the observers.
+	return a.now >= a.trustObserversAt && a.mostObservers(func(o observerState) bool { return o.listed })
+}
+
+// mostObservers reports whether a quorum of this node's observers has just sent a Ping that matches.
+func (a *Agent) mostObservers(matches func(observerState) bool) bool {
+	count := 0
+	for _, o := range a.observers {
+		if a.isPinging(o) && matches(o) {
+			count++
+		}
+	}
+	return count >= Quorum
+}

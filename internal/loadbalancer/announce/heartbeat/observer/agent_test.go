@@ -1,0 +1,260 @@
+package observer
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"minato/internal/model"
+)
+
+// newQuietCluster returns 120 nodes on a network without loss, and one of them that is no recorder.
+func newQuietCluster(t *testing.T) (*simulation, *simNode) {
+	s := newSimulation(t, 1, 120, 3, 0)
+	return s, s.byID[s.ring.members[60].ID]
+}
+
+func TestAVerdictNeedsMostObservers(t *testing.T) {
+	for cut := range numObservers + 1 {
+		s, n := newQuietCluster(t)
+		s.mayAccuse = func(accused *simNode) bool { return accused == n }
+		for _, o := range s.observersOf(n)[:cut] {
+			s.cutLinks[[2]ID{n.id, o.id}] = true
+		}
+
+		s.run(20 * time.Second)
+		if cut < 3 {
+			s.wantListed()
+			continue
+		}
+		s.wantListed(n)
+		if s.writes != 1 || n.last.Self != model.PeerDead {
+			t.Errorf("%d cut links: %d writes, and the node's own state is %d", cut, s.writes, n.last.Self)
+		}
+	}
+}
+
+func TestVotesOfOtherNodesAndRepeatedVotesDoNotCount(t *testing.T) {
+	s, n := newQuietCluster(t)
+	observers := s.observersOf(n)
+	silent := Vote{Node: n.id, Finding: Silent}
+	for _, voter := range s.nodes {
+		if !slices.Contains(observers[1:], voter) {
+			s.deliver(voter, s.byID[s.ring.recorders()[0]], Message{Kind: Report, Votes: []Vote{silent, silent, silent}})
+		}
+	}
+
+	s.run(3 * time.Second)
+	s.wantListed()
+}
+
+func TestARackNeedsFewWritesToFailAndToReturn(t *testing.T) {
+	s, _ := newQuietCluster(t)
+	rack := s.kill(s.pick(12))
+	s.run(2 * time.Second)
+	s.wantListed(rack...)
+
+	s.heal()
+	s.run(4 * time.Second)
+	s.wantListed()
+	if s.writes > 4 {
+		t.Errorf("%d writes, want at most 4", s.writes)
+	}
+}
+
+func TestTheLastRecorderWritesIfTheOthersLackTheAPI(t *testing.T) {
+	s, n := newQuietCluster(t)
+	for _, id := range s.ring.recorders()[:numObservers-1] {
+		s.byID[id].lacksAPI = true
+	}
+
+	n.dead = true
+	s.run(3 * time.Second)
+	s.wantListed(n)
+}
+
+func TestObserversThatHearNobodyDoNotVote(t *testing.T) {
+	s, n := newQuietCluster(t)
+	s.mayAccuse = func(accused *simNode) bool { return accused != n && accused.deaf }
+	for _, o := range s.observersOf(n)[:Quorum] {
+		o.deaf = true
+	}
+	s.run(10 * time.Second)
+}
+
+func TestARecorderThatHearsFewNeighboursAddsNoVerdict(t *testing.T) {
+	s, n := newQuietCluster(t)
+	n.dead, s.apiDown = true, true
+	s.run(2 * time.Second)
+
+	r := s.byID[s.ring.recorders()[0]].agent.recorder
+	for _, wellConnected := range []bool{true, false} {
+		if d := r.decide(s.now, &s.ring, nil, wellConnected); (len(d.Add) > 0) != wellConnected {
+			t.Errorf("well connected: %t, got %+v", wellConnected, d)
+		}
+	}
+}
+
+func TestANewRecorderWaitsForReportsOfEarlierReleases(t *testing.T) {
+	s, n := newQuietCluster(t)
+	for _, id := range s.ring.recorders() {
+		s.restart(s.byID[id])
+	}
+
+	n.dead = true
+	s.run(confirmTimeout + reportInterval)
+	s.wantListed()
+	s.run(2 * time.Second)
+	s.wantListed(n)
+}
+
+func TestARecorderForgetsTheVotesFromBeforeItsStall(t *testing.T) {
+	s, n := newQuietCluster(t)
+	n.mute, s.apiDown = true, true
+	s.run(2 * time.Second)
+
+	// The node returns while the recorder misses all packets.
+	stalled := s.byID[s.ring.recorders()[0]]
+	stalled.deaf, stalled.pausedUntil = true, s.now+2*time.Second
+	n.mute = false
+	s.run(2 * time.Second)
+
+	stalled.deaf = false
+	s.run(time.Second)
+	s.apiDown = false
+	s.run(3 * time.Second)
+	s.wantListed()
+}
+
+func TestAMassFailureIsLeftToKubernetes(t *testing.T) {
+	s, _ := newQuietCluster(t)
+	s.kill(s.pick(40))
+	s.run(time.Minute)
+	s.wantListed()
+}
+
+func TestAHealthyNodeRefutesItsVerdictAtOnce(t *testing.T) {
+	s, n := newQuietCluster(t)
+	s.lease = Listing{n.id: {InForce: true}}
+	s.listedAt[n.id] = s.now
+	s.round()
+	if len(s.lease) > 0 {
+		t.Errorf("the Lease still has %v", s.lease)
+	}
+}
+
+func TestWhenANodeWithdrawsItsAddresses(t *testing.T) {
+	for name, c := range map[string]struct {
+		fault func(*simulation, *simNode)
+		want  model.PeerState
+	}{
+		"the API is down": {func(s *simulation, _ *simNode) { s.apiDown = true }, model.PeerHealthy},
+		"it hears nobody": {func(_ *simulation, n *simNode) { n.side = 1 }, model.PeerDead},
+		"it reaches nothing": {func(_ *simulation, n *simNode) {
+			n.side, n.lacksAPI = 1, true
+		}, model.PeerPartitioned},
+		"only its observers read the Lease": {func(_ *simulation, n *simNode) {
+			n.mute, n.lacksAPI = true, true
+		}, model.PeerDead},
+		"no verdict can be written": {func(s *simulation, n *simNode) {
+			n.mute, s.apiDown = true, true
+		}, model.PeerHealthy},
+		"it stalls without the API": {func(s *simulation, n *simNode) {
+			n.pausedUntil, s.apiDown = s.now+29*time.Second, true
+		}, model.PeerHealthy},
+		"the API fails long after a firewall has blocked all heartbeats": {func(s *simulation, _ *simNode) {
+			for _, n := range s.nodes {
+				n.deaf = true
+			}
+			s.run(isolationWindow + time.Second)
+			s.apiDown = true
+		}, model.PeerHealthy},
+	} {
+		s, n := newQuietCluster(t)
+		s.mayAccuse = func(accused *simNode) bool { return accused == n && c.want != model.PeerHealthy }
+		c.fault(s, n)
+		s.run(30 * time.Second)
+		if n.last.Self != c.want {
+			t.Errorf("%s: the node's state is %d, want %d", name, n.last.Self, c.want)
+		}
+	}
+}
+
+func TestAnOutdatedCopyOfTheLeaseLeavesNoAddressDark(t *testing.T) {
+	for name, loseAPI := range map[string]func(*simulation, *simNode) []*simNode{
+		"the node's":     func(_ *simulation, n *simNode) []*simNode { return []*simNode{n} },
+		"its observers'": (*simulation).observersOf,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, n := newQuietCluster(t)
+			s.mayAccuse = func(accused *simNode) bool { return accused == n }
+			n.mute = true
+			s.run(3 * time.Second)
+			s.wantListed(n)
+
+			for _, outdated := range loseAPI(s, n) {
+				outdated.lacksAPI = true
+			}
+			n.mute = false
+			s.run(6 * time.Second)
+			s.wantListed()
+		})
+	}
+}
+
+// An agent of an earlier release sends nothing, so the simulation treats it as dead.
+func TestAnEarlierReleaseSuspendsAllVerdicts(t *testing.T) {
+	for name, exit := range map[string]func(*simulation, *simNode){
+		"goodbye": func(_ *simulation, n *simNode) { n.agent.Leave() },
+		"closed port": func(s *simulation, n *simNode) {
+			member, _ := s.ring.Lookup(n.id)
+			for _, o := range s.observersOf(n) {
+				o.agent.RecordClosedPort(member.Addr)
+			}
+		},
+		"never heard": func(s *simulation, n *simNode) {
+			for _, o := range s.observersOf(n) {
+				s.restart(o)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, old := newQuietCluster(t)
+			failed := s.byID[s.ring.members[90].ID]
+			s.mayAccuse = func(n *simNode) bool { return n == failed }
+			failed.dead = true
+			s.run(2 * time.Second)
+			s.wantListed(failed)
+
+			exit(s, old)
+			old.dead = true
+			s.run(7 * time.Second)
+			s.wantListed()
+
+			s.restart(old)
+			s.run(2 * time.Second)
+			s.wantListed(failed)
+		})
+	}
+}
+
+func TestADeadNodeLeavesTheLeaseAfterKubernetesHasNoticed(t *testing.T) {
+	s, n := newQuietCluster(t)
+	n.dead = true
+	s.run(50 * time.Second)
+	s.ring.Update(s.snapshot.Edit(func(e *model.Editor) { e.DeleteNode(testNode(n.index, 3).Name) }))
+	s.run(35 * time.Second)
+	s.wantListed(n) // draining needs the verdict beside the Node's condition
+
+	s.run(10 * time.Second)
+	s.wantListed()
+}
+
+func TestAnAgentAnswersObserversWhosePingsGoToAnotherProcess(t *testing.T) {
+	s, n := newQuietCluster(t)
+	for _, o := range s.observersOf(n) {
+		s.cutLinks[[2]ID{o.id, n.id}] = true
+	}
+	s.run(10 * time.Second)
+	s.wantListed()
+}

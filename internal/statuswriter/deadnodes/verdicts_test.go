@@ -1,0 +1,149 @@
+package deadnodes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	clienttesting "k8s.io/client-go/testing"
+
+	"minato/internal/loadbalancer/announce/heartbeat"
+	"minato/internal/loadbalancer/announce/heartbeat/observer"
+	"minato/internal/model"
+)
+
+func (c *cluster) config() Config {
+	return Config{Client: c.client, Namespace: "minato-system", Log: slog.New(slog.DiscardHandler)}
+}
+
+// startStore runs a VerdictStore until stop is called.
+func (c *cluster) startStore() (store *VerdictStore, stop func()) {
+	store = NewVerdictStore(c.config(), "a")
+	ctx, cancel := context.WithCancel(c.t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { _ = store.Run(ctx) })
+	synctest.Wait()
+	return store, func() { cancel(); running.Wait() }
+}
+
+// wantInForce checks the nodes that both an agent and a DNS pod treat as dead.
+func (c *cluster) wantInForce(store *VerdictStore, want ...string) {
+	c.t.Helper()
+	store.Read()
+	time.Sleep(time.Second)
+
+	var got []string
+	for _, entry := range store.Read().Listing {
+		if entry.InForce {
+			got = append(got, entry.Node)
+		}
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if slices.Sort(got); !slices.Equal(got, want) || !slices.Equal(c.silent, want) {
+		c.t.Errorf("the agent has %v and the pod %v, want %v", got, c.silent, want)
+	}
+}
+
+func TestReadersCheckAVerdict(t *testing.T) {
+	const now, longAgo = "2000-01-01T00:00:00Z", "1999-12-31T23:00:00Z" // by the clock of synctest
+	for name, tt := range map[string]struct {
+		observers, time string
+		want            []string
+	}{
+		"a quorum":           {`["a","b","c"]`, now, []string{"x"}},
+		"two observers":      {`["a","b"]`, now, nil},
+		"one observer twice": {`["a","b","a"]`, now, nil},
+		"the node itself":    {`["a","b","x"]`, now, nil},
+		"left behind":        {`["a","b","c"]`, longAgo, nil},
+		"malformed":          {`["a","b","c"`, now, nil},
+	} {
+		inCluster(t, name, func(c *cluster) {
+			text := fmt.Sprintf(`[{"node":"x","observers":%s,"time":%q}]`, tt.observers, tt.time)
+			if err := c.config().writeAnnotation(c.t.Context(), nil, "a", VerdictsAnnotation, text); err != nil {
+				c.t.Fatal(err)
+			}
+
+			store, stop := c.startStore()
+			defer stop()
+			c.wantInForce(store, tt.want...)
+			time.Sleep(entryTTL)
+			c.wantInForce(store)
+		})
+	}
+}
+
+func TestDecisionsAreWritten(t *testing.T) {
+	inCluster(t, "add, remove and clear", func(c *cluster) {
+		store, stop := c.startStore()
+		defer stop()
+
+		observers := []string{"a", "b", "c"}
+		store.Submit(observer.Decision{Add: []observer.Verdict{
+			{Node: "x", Observers: observers}, {Node: "y", Observers: observers}}})
+		c.wantInForce(store, "x", "y")
+
+		// Earlier releases read the other annotation, and check no quorum.
+		c.agents["a"].SetMembership(heartbeat.Membership{FromVerdicts: true,
+			Peers: []model.Peer{{NodeName: "x", State: model.PeerDead}, {NodeName: "y", State: model.PeerDead}}})
+		time.Sleep(time.Second)
+		lease, err := c.client.CoordinationV1().Leases("minato-system").Get(c.t.Context(), LeaseName, metav1.GetOptions{})
+		if err != nil || lease.Annotations[DeadNodesAnnotation] != "" {
+			c.t.Errorf("got %v, error %v", lease, err)
+		}
+
+		store.Submit(observer.Decision{Remove: []observer.ID{observer.IDOf("x")}})
+		c.wantInForce(store, "y")
+		store.Clear()
+		c.wantInForce(store)
+	})
+}
+
+func TestASmallClusterSendsNoRequestsForVerdicts(t *testing.T) {
+	inCluster(t, "never read", func(c *cluster) {
+		c.client.ClearActions()
+		_, stop := c.startStore()
+		defer stop()
+		if actions := c.client.Actions(); len(actions) > 0 {
+			c.t.Errorf("got %v", actions)
+		}
+	})
+}
+
+func TestOnlyAnAPIThatDoesNotAnswerIsUnreachable(t *testing.T) {
+	for err, want := range map[error]bool{
+		errors.New("no route to host"):                                            true,
+		apierrors.NewForbidden(coordinationv1.Resource("leases"), LeaseName, nil): false,
+	} {
+		inCluster(t, err.Error(), func(c *cluster) {
+			c.client.PrependReactor("get", "leases", func(clienttesting.Action) (bool, runtime.Object, error) {
+				return true, nil, err
+			})
+			store, stop := c.startStore()
+			defer stop()
+			c.wantInForce(store)
+
+			store.Submit(observer.Decision{ProbeAPI: true})
+			synctest.Wait()
+			if got := store.Read().APIUnreachable; got != want {
+				c.t.Errorf("unreachable: %t, want %t", got, want)
+			}
+
+			store.Submit(observer.Decision{})
+			if store.Read().APIUnreachable {
+				c.t.Error("the result outlives the loss of contact")
+			}
+		})
+	}
+}
