@@ -191,14 +191,17 @@ func (r *ruleReader) readHTTPRule(api v1.HTTPRouteRule) model.RouteRule {
 		r.addMatch(&rule, match, valid, restricted)
 	}
 
+	//lint:ignore SA1019 the API still serves this field, and routes use it
+	persistence := api.SessionPersistence
+
 	// Only a rule with settings gets a policy of its own. All others share the default policy.
-	if len(api.Filters) > 0 || api.Timeouts != nil || api.Retry != nil || api.SessionPersistence != nil {
+	if len(api.Filters) > 0 || api.Timeouts != nil || api.Retry != nil || persistence != nil {
 		rule.Policy = new(model.RoutePolicy)
 		rule.Mirrors = r.readFilters(api.Filters, rule.Policy, rule.Matches)
 		rule.Auth = r.authBackend // set by readFilters, if there is an ExternalAuth filter
 		r.readTimeouts(api.Timeouts, rule.Policy)
 		rule.Policy.Retry = r.readRetry(api.Retry)
-		rule.Policy.Affinity = r.readSessionPersistence(api.SessionPersistence)
+		rule.Policy.Affinity = r.readSessionPersistence(persistence)
 	}
 
 	for _, b := range api.BackendRefs {
@@ -223,10 +226,13 @@ func (r *ruleReader) readGRPCRule(api v1.GRPCRouteRule) model.RouteRule {
 		r.addMatch(&rule, match, valid, restricted)
 	}
 
-	if len(api.Filters) > 0 || api.SessionPersistence != nil {
+	//lint:ignore SA1019 the API still serves this field, and routes use it
+	persistence := api.SessionPersistence
+
+	if len(api.Filters) > 0 || persistence != nil {
 		rule.Policy = new(*streamPolicy) // copy the shared policy before changing it
 		rule.Mirrors = r.readFilters(toHTTPFilters(api.Filters), rule.Policy, nil)
-		rule.Policy.Affinity = r.readSessionPersistence(api.SessionPersistence)
+		rule.Policy.Affinity = r.readSessionPersistence(persistence)
 	}
 
 	for _, b := range api.BackendRefs {
