@@ -218,7 +218,8 @@ func (s *Server) get(w http.ResponseWriter, r *http.Request, res *resource, name
 	}
 	info := negotiate(r)
 	w.Header().Set("Content-Type", info.MediaType)
-	scheme.Codecs.EncoderForVersion(info.Serializer, res.kind.GroupVersion()).Encode(found, w)
+	encoder := scheme.Codecs.EncoderForVersion(info.Serializer, res.kind.GroupVersion())
+	encoder.Encode(found.DeepCopyObject(), w) // encoding sets the kind, and the object is shared
 }
 
 func (s *Server) list(w http.ResponseWriter, r *http.Request, res *resource) {

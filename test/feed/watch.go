@@ -90,7 +90,7 @@ func (s *stream) send(e event) error {
 		_, err := s.w.Write(frame.([]byte))
 		return err
 	}
-	raw, err := runtime.Encode(s.object, e.Object)
+	raw, err := runtime.Encode(s.object, e.Object.DeepCopyObject()) // encoding sets the kind, and the object is shared
 	if err != nil {
 		return err
 	}
