@@ -83,7 +83,8 @@ func TestOnlyAnOccasionalNewLimiterDropsTheIdleOnes(t *testing.T) {
 	if has("early") || !has("late") {
 		t.Errorf("after the first search, the limiters are %v", l.bySource)
 	}
-	if finish("b", limiterIdleTTL+3*time.Minute); !has("late") {
+	finish("b", limiterIdleTTL+3*time.Minute)
+	if !has("late") {
 		t.Error("the next new limiter has searched all others again")
 	}
 	if _, ok := request("stream", limiterIdleTTL+4*time.Minute); ok {

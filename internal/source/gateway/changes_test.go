@@ -25,17 +25,26 @@ func TestAChangeRenewsOnlyWhatDependsOnIt(t *testing.T) {
 		{"a status", 4, withStatus, ""},
 		{"a route", 5, object("HTTPRoute", "c", onEdge), "b c"},
 	} {
-		b, documents := source.NewBuilder(), slices.Clone(base)
-		before := fill(t, b, base...)
-		documents[c.at] = c.document
-		var got []string
-		for _, p := range model.ChangedParts(before, fill(t, b, documents...)) {
-			if p.Kind == model.GatewayPart {
-				got = append(got, p.Name.Name)
-			}
-		}
-		if strings.Join(got, " ") != c.want || b.Current() == before {
+		got, isNew := changedGateways(t, base, c.at, c.document)
+		if strings.Join(got, " ") != c.want || !isNew {
 			t.Errorf("%s renews %q, want %q in a new snapshot", c.name, got, c.want)
 		}
 	}
+}
+
+// changedGateways replaces base[at] with a document. It returns the names of the Gateway parts that change, and whether
+// the snapshot is new.
+func changedGateways(t *testing.T, base []string, at int, document string) (names []string, isNew bool) {
+	t.Helper()
+	b := source.NewBuilder()
+	before := fill(t, b, base...)
+
+	documents := slices.Clone(base)
+	documents[at] = document
+	for _, part := range model.ChangedParts(before, fill(t, b, documents...)) {
+		if part.Kind == model.GatewayPart {
+			names = append(names, part.Name.Name)
+		}
+	}
+	return names, b.Current() != before
 }

@@ -156,16 +156,7 @@ func TestAChangeOfProtectionRenewsOnlyTheRoutesThatUseIt(t *testing.T) {
 		{2, protection("q", "limit-rps: '2'"), "q"},
 		{5, service("web", "{name: a, port: 80}, {name: b, port: 81}"), ""},
 	} {
-		b, documents := source.NewBuilder(), slices.Clone(base)
-		before := fill(t, b, base...)
-		documents[c.at] = c.document
-
-		var got []string
-		for _, part := range model.ChangedParts(before, fill(t, b, documents...)) {
-			if part.Kind == model.GatewayPart {
-				got = append(got, part.Name.Name)
-			}
-		}
+		got, _ := changedGateways(t, base, c.at, c.document)
 		if strings.Join(got, " ") != c.want {
 			t.Errorf("%q renews %q, want %q", c.document, got, c.want)
 		}

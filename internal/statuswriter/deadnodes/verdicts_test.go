@@ -51,7 +51,8 @@ func (c *cluster) wantInForce(store *VerdictStore, want ...string) {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if slices.Sort(got); !slices.Equal(got, want) || !slices.Equal(c.silent, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) || !slices.Equal(c.silent, want) {
 		c.t.Errorf("the agent has %v and the pod %v, want %v", got, c.silent, want)
 	}
 }
