@@ -27,10 +27,14 @@ import (
 
 // agent is an imitated agent whose nftables have this error. It tracks one connection.
 func agent(failure string, heartbeats ...report.Heartbeat) podapi.Process {
-	body, _ := json.Marshal(report.Pod{EnabledComponents: []string{report.ComponentProxy}, Serving: true,
+	return reporting(report.Pod{EnabledComponents: []string{report.ComponentProxy}, Serving: true,
 		SendsHeartbeats: len(heartbeats) > 0, Heartbeats: heartbeats,
 		Components: []report.ComponentStatus{{Entry: status.Entry{Component: "nftables",
 			AppliedRevision: 40, Error: failure}}}})
+}
+
+func reporting(r report.Pod) podapi.Process {
+	body, _ := json.Marshal(r)
 	return func(_ []string, in io.Reader, out, _ io.Writer) int {
 		fmt.Fprint(out, controlsocket.PipeGreeting)
 		for requests := bufio.NewReader(in); ; {
@@ -68,13 +72,23 @@ func clusterState(t *testing.T, kubeconfig string, objects []runtime.Object) das
 }
 
 func TestANodeWithoutHeartbeatsIsAProblemAndIsNotAskedAgain(t *testing.T) {
+	dead := report.Heartbeat{Node: "node2", State: report.HeartbeatDead}
+	for name, process := range map[string]podapi.Process{
+		"heartbeats between all agents": agent("", dead),
+		"observers": reporting(report.Pod{EnabledComponents: []string{report.ComponentProxy}, Serving: true,
+			UsesObservers: true, Heartbeats: []report.Heartbeat{dead}}),
+	} {
+		t.Run(name, func(t *testing.T) { expectNode2Down(t, process) })
+	}
+}
+
+func expectNode2Down(t *testing.T, process podapi.Process) {
 	pods := podapi.New(t, http.NotFoundHandler())
 	objects := []runtime.Object{&corev1.Service{Spec: corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone},
 		ObjectMeta: metav1.ObjectMeta{Namespace: "minato-system", Name: "minato-agent"}}}
 	ready := corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}}
 	for _, node := range []string{"node1", "node2"} {
-		pods.Add(podapi.Pod(installed.WorkloadAgent, "minato-system", "agent-"+node, node),
-			agent("", report.Heartbeat{Node: "node2", State: report.HeartbeatDead}))
+		pods.Add(podapi.Pod(installed.WorkloadAgent, "minato-system", "agent-"+node, node), process)
 		objects = append(objects, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}, Status: ready})
 	}
 

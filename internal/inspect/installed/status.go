@@ -256,12 +256,22 @@ func heartbeatWarnings(pods []PodStatus) (warnings []string) {
 	return append(warnings, verdictWarnings(pods)...)
 }
 
-// verdictWarnings returns a warning for each node on which an agent of a large cluster has read a verdict.
+// verdictWarnings returns a warning for each node on which an agent of a large cluster has read a verdict, and for each
+// reason why verdicts are held back.
 func verdictWarnings(pods []PodStatus) (warnings []string) {
 	for _, p := range pods {
 		if p.Report == nil || !p.Report.UsesObservers {
 			continue
 		}
+
+		if hold := p.Report.VerdictHold; hold.Reason != "" {
+			warning := "failover waits for Kubernetes, because " + hold.Reason
+			if len(hold.Nodes) > 0 {
+				warning += ": " + joinTruncated(hold.Nodes)
+			}
+			warnings = append(warnings, warning)
+		}
+
 		for _, h := range p.Report.Heartbeats {
 			if h.State == report.HeartbeatDead {
 				warnings = append(warnings, fmt.Sprintf("no heartbeats from %s reach most of its observers", h.Node))

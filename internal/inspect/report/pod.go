@@ -44,6 +44,8 @@ type Pod struct {
 	Heartbeats      []Heartbeat `json:"heartbeats,omitempty"` // omits the agents that were never heard from
 	// UsesObservers is true in a large cluster with a heartbeat key. Heartbeats then lists only the failed nodes.
 	UsesObservers bool `json:"usesObservers,omitempty"`
+	// VerdictHold is set only by the few agents that count the observers' votes.
+	VerdictHold VerdictHold `json:"verdictHold,omitzero"`
 	// Addresses are the load balancer addresses that this node is elected to announce. The leader's report has all
 	// addresses of the cluster.
 	Addresses []Address `json:"addresses,omitempty"`
@@ -216,3 +218,9 @@ type NodeNetwork struct {
 // EventEndOfFlows is the event type of the marker that ends a pod's list of flows. If the list is empty, the marker's
 // Reason says why.
 const EventEndOfFlows = "end of list"
+
+// VerdictHold says why the observers of a large cluster give no verdicts on failed nodes.
+type VerdictHold struct {
+	Reason string   `json:"reason"`
+	Nodes  []string `json:"nodes,omitempty"` // the nodes that cause it, if they are known
+}

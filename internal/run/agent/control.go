@@ -38,6 +38,7 @@ func (a *agent) reportServing() {
 		members := a.newHeartbeatMemberLister()
 		p.SendsHeartbeats = func() bool { return len(members()) > 0 }
 		p.UsesObservers = a.heartbeat.UsesObservers
+		p.VerdictHold = a.heartbeat.VerdictHold
 	}
 
 	a.Run("revisions", func(ctx context.Context) error { return a.statusBoard.Follow(ctx, a.snapshotBuilder) })

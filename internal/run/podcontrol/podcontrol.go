@@ -47,6 +47,8 @@ type Process struct {
 	SendsHeartbeats func() bool
 	// UsesObservers reports whether an agent exchanges heartbeats only with a few others now.
 	UsesObservers func() bool
+	// VerdictHold returns why a cluster with observers gets no verdicts now. It is set together with UsesObservers.
+	VerdictHold func() (reason string, nodes []string)
 }
 
 // Server serves a pod's control socket. It outlives agent restarts, so it can explain why an agent is not serving. It

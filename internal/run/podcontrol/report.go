@@ -100,6 +100,7 @@ func (p *Process) buildReport() report.Pod {
 	if p.UsesObservers != nil && p.UsesObservers() {
 		r.UsesObservers = true
 		r.Heartbeats = report.HeartbeatsFromPeers(snapshot.Peers)
+		r.VerdictHold.Reason, r.VerdictHold.Nodes = p.VerdictHold()
 	}
 
 	r.Addresses = p.announcedAddresses()

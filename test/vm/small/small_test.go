@@ -20,6 +20,8 @@ var suites = []guest.Suite{
 		"TestAConnectionThatBeganBeforeTheRulesGetsThrough", "TestBothEndsOfADrainedConnectionAreReset",
 		"TestClientsOfADeadNodeAreReset"}},
 	{Package: "minato/internal/loadbalancer/announce/relay", Tests: []string{"TestAConnectionGoesOnWhenItsAddressMoves"}},
+	{Package: "minato/internal/loadbalancer/announce/heartbeat",
+		Tests: []string{"TestObserversTellAPulledCableFromAClosedPort"}},
 	{Package: "minato/test/spreading",
 		Tests: []string{"TestConnectionsSurviveTheAnnouncingNode", "TestPacketTooBigFindsItsConnection",
 			"TestPassedPacketsLeaveThroughTheQueueFQ"}},

@@ -44,15 +44,20 @@ func (e *ear) state(name string) (model.PeerState, bool) {
 
 func listenTo(t *testing.T, ns netns.NS, self Member, all []Member, witness Member) *ear {
 	t.Helper()
+	members := func() []Member { return all }
+	return listenWith(t, Config{Self: self, Key: key, Netns: ns, Members: members, TieBreaker: witness})
+}
+
+func listenWith(t *testing.T, cfg Config) *ear {
+	t.Helper()
 	e := &ear{}
-	e.Heartbeat = New(Config{
-		Self: self, Key: key, Netns: ns, Members: func() []Member { return all }, TieBreaker: witness,
-		OnChange: func(m Membership) {
-			e.mu.Lock()
-			defer e.mu.Unlock()
-			e.reported = m
-		},
-	})
+	cfg.OnChange = func(m Membership) {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.reported = m
+	}
+	e.Heartbeat = New(cfg)
+
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- e.Run(ctx) }()

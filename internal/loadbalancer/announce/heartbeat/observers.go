@@ -27,13 +27,25 @@ type observation struct {
 	agent     *observer.Agent
 	startedAt time.Time
 	tickedAt  time.Time
-	selfState model.PeerState
+	decision  observer.Decision // of the last round
 	// current is the sender of the message that is being handled. It may not be on this agent's ring yet.
 	current observer.Member
 }
 
 // UsesObservers reports whether this agent exchanges heartbeats only with a few others, because the cluster is large.
 func (h *Heartbeat) UsesObservers() bool { return h.needsObservers(h.cfg.Members()) }
+
+// VerdictHold returns why the cluster gets no verdicts now, and the nodes that cause it. Only a recorder knows that; the
+// other agents return "".
+func (h *Heartbeat) VerdictHold() (reason string, nodes []string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	if h.observation == nil || !h.observation.decision.Hold.IsClusterWide() {
+		return "", nil
+	}
+	return string(h.observation.decision.Hold), h.observation.decision.Unconfirmed
+}
 
 // needsObservers reports whether the cluster is too large for heartbeats between all members.
 func (h *Heartbeat) needsObservers(members []Member) bool {
@@ -57,9 +69,8 @@ func (h *Heartbeat) observe(conn *net.UDPConn, sender packetSender) Membership {
 			o.agent.RecordClosedPort(addr)
 		}
 
-		decision := o.agent.Tick(now.Sub(o.startedAt), in)
-		o.selfState = decision.Self
-		h.cfg.Verdicts.Submit(decision)
+		o.decision = o.agent.Tick(now.Sub(o.startedAt), in)
+		h.cfg.Verdicts.Submit(o.decision)
 	}
 
 	// Healthy nodes are left out, even this one, so that all agents plan with the same peers.
@@ -69,8 +80,8 @@ func (h *Heartbeat) observe(conn *net.UDPConn, sender packetSender) Membership {
 			membership.Peers = append(membership.Peers, model.Peer{NodeName: entry.Node, State: model.PeerDead})
 		}
 	}
-	if o.selfState != model.PeerHealthy {
-		membership.Peers = append(membership.Peers, model.Peer{NodeName: h.cfg.Self.Name, State: o.selfState})
+	if o.decision.Self != model.PeerHealthy {
+		membership.Peers = append(membership.Peers, model.Peer{NodeName: h.cfg.Self.Name, State: o.decision.Self})
 	}
 
 	slices.SortFunc(membership.Peers, func(a, b model.Peer) int { return strings.Compare(a.NodeName, b.NodeName) })

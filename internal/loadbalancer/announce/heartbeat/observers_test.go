@@ -6,10 +6,14 @@ import (
 	"fmt"
 	"net/netip"
 	"reflect"
+	"slices"
+	"sync"
 	"testing"
+	"time"
 
 	"minato/internal/loadbalancer/announce/heartbeat/observer"
 	"minato/internal/model"
+	"minato/internal/sys/netns/netnstest"
 )
 
 func TestMessagesForObserversAreParsed(t *testing.T) {
@@ -32,32 +36,107 @@ func TestMessagesForObserversAreParsed(t *testing.T) {
 	}
 }
 
-// noVerdicts is a VerdictStore with an empty Lease.
-type noVerdicts struct{}
+// memoryLease is a VerdictStore that all agents of a test share.
+type memoryLease struct {
+	mu       sync.Mutex
+	verdicts []observer.Verdict
+}
 
-func (noVerdicts) Read() observer.Input     { return observer.Input{} }
-func (noVerdicts) Submit(observer.Decision) {}
-func (noVerdicts) Clear()                   {}
+func (l *memoryLease) Read() observer.Input {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	listing := observer.Listing{}
+	for _, v := range l.verdicts {
+		listing[observer.IDOf(v.Node)] = observer.Entry{Node: v.Node, InForce: v.HasQuorum()}
+	}
+	return observer.Input{Listing: listing}
+}
+
+func (l *memoryLease) Submit(d observer.Decision) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	isRemoved := func(v observer.Verdict) bool { return slices.Contains(d.Remove, observer.IDOf(v.Node)) }
+	l.verdicts = append(slices.DeleteFunc(l.verdicts, isRemoved), d.Add...)
+}
+
+func (l *memoryLease) Clear() {}
+
+// largeCluster returns the configuration of an agent that uses observers. Only the members' Nodes are Ready.
+func largeCluster(members ...Member) Config {
+	snapshot := model.EmptySnapshot().Edit(func(e *model.Editor) {
+		for _, m := range members {
+			e.SetNode(&model.Node{Name: m.Name, Addrs: []netip.Addr{m.Addr}, Ready: true})
+		}
+		for i := range model.MaxHeartbeatNodes {
+			e.SetNode(&model.Node{Name: fmt.Sprint("absent", i)})
+		}
+	})
+	return Config{Key: key, Members: func() []Member { return nil },
+		Snapshot: func() *model.Snapshot { return snapshot }, Verdicts: &memoryLease{}}
+}
 
 // The cluster has grown past the limit, and only b has noticed.
 func TestAnAgentWithObserversAnswersAnAgentWithout(t *testing.T) {
 	nsA, nsB, all := twoNodes(t)
-	large := model.EmptySnapshot().Edit(func(e *model.Editor) {
-		e.SetNode(&model.Node{Name: "a", Addrs: []netip.Addr{all[0].Addr}})
-		for i := range model.MaxHeartbeatNodes {
-			e.SetNode(&model.Node{Name: fmt.Sprint("node", i)})
-		}
-	})
-
-	b := New(Config{Self: all[1], Key: key, Netns: nsB, Members: func() []Member { return nil },
-		Snapshot: func() *model.Snapshot { return large }, Verdicts: noVerdicts{}})
-	done := make(chan error, 1)
-	go func() { done <- b.Run(t.Context()) }()
-	t.Cleanup(func() {
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
-	})
+	cfg := largeCluster(all[0])
+	cfg.Self, cfg.Netns = all[1], nsB
+	listenWith(t, cfg)
 
 	listenTo(t, nsA, all[0], all, Member{}).eventually(t, "b", model.PeerHealthy)
+}
+
+func TestObserversTellAPulledCableFromAClosedPort(t *testing.T) {
+	nsA, nsB, all := twoNodes(t)
+	for i := range 4 {
+		m := member(fmt.Sprint("a", i), fmt.Sprint("192.0.2.", 10+i))
+		netnstest.Run(t, nsA, "ip", "address", "add", m.Addr.String()+"/24", "dev", "eth0")
+		all = append(all, m)
+	}
+
+	cfg := largeCluster(all...)
+	agents := map[string]*ear{}
+	for _, m := range all {
+		cfg.Self, cfg.Netns = m, nsA
+		if m.Name == "b" {
+			cfg.Netns = nsB
+		}
+		agents[m.Name] = listenWith(t, cfg)
+	}
+
+	for _, agent := range agents {
+		agent.awaitNoHold(t)
+	}
+	netnstest.Run(t, nsB, "ip", "link", "set", "eth0", "down")
+	agents["a"].eventually(t, "b", model.PeerDead)
+
+	// The agent exits while its goodbye cannot arrive, so only its kernel can say that the node is up.
+	agents["b"].stop()
+	netnstest.Run(t, nsB, "ip", "link", "set", "eth0", "up")
+	for deadline := time.Now().Add(wait); ; time.Sleep(heartbeatInterval) {
+		_, nodesOfA := agents["a"].VerdictHold()
+		_, nodesOfA0 := agents["a0"].VerdictHold() // five of the six agents are recorders
+		_, hasVerdict := agents["a"].state("b")
+		if slices.Contains(append(nodesOfA, nodesOfA0...), "b") && !hasVerdict {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("verdict on b: %t; held back for %q and %q", hasVerdict, nodesOfA, nodesOfA0)
+		}
+	}
+}
+
+// awaitNoHold waits until an agent uses observers, and holds back no verdicts.
+func (e *ear) awaitNoHold(t *testing.T) {
+	t.Helper()
+	for deadline := time.Now().Add(wait); time.Now().Before(deadline); time.Sleep(heartbeatInterval) {
+		e.Heartbeat.mu.Lock()
+		ready := e.observation != nil && e.observation.decision.Hold == ""
+		e.Heartbeat.mu.Unlock()
+		if ready {
+			return
+		}
+	}
+	t.Fatalf("%s still holds back verdicts", e.cfg.Self.Name)
 }

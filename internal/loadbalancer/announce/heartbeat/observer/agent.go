@@ -98,9 +98,10 @@ type Input struct {
 
 // Decision is the result of one round.
 type Decision struct {
-	Add    []Verdict // to be written to the Lease
-	Remove []ID      // to be removed from the Lease
-	Hold   Hold      // why this agent, as a recorder, adds no verdicts
+	Add         []Verdict // to be written to the Lease
+	Remove      []ID      // to be removed from the Lease
+	Hold        Hold      // why this agent, as a recorder, adds no verdicts
+	Unconfirmed []string  // the nodes that cause HoldUnconfirmed
 
 	// Self is PeerDead if there is a verdict on this node, and PeerPartitioned if the node reaches neither another agent
 	// nor the API. In both cases, it must withdraw its addresses.

@@ -230,6 +230,10 @@ func TestAnEarlierReleaseSuspendsAllVerdicts(t *testing.T) {
 			old.dead = true
 			s.run(7 * time.Second)
 			s.wantListed()
+			d := s.byID[s.ring.recorders()[0]].last
+			if !d.Hold.IsClusterWide() || !slices.Equal(d.Unconfirmed, []string{s.ring.members[60].Name}) {
+				t.Errorf("the recorder does not name the earlier agent: %+v", d)
+			}
 
 			s.restart(old)
 			s.run(2 * time.Second)

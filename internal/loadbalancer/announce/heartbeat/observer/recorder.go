@@ -52,6 +52,9 @@ const (
 	HoldLocalFault  Hold = "this agent does not hear most of its neighbours"
 )
 
+// IsClusterWide reports whether the reason holds for the other recorders too, so that none of them steps in.
+func (h Hold) IsClusterWide() bool { return h == HoldUnconfirmed || h == HoldMassFailure }
+
 type report struct {
 	votes      []Vote
 	receivedAt time.Duration
@@ -96,17 +99,26 @@ func (r *recorder) countVotes(now time.Duration, ring *Ring) tally {
 	return votes
 }
 
+// unconfirmedNodes returns the sorted names of the nodes that enough observers report as Unconfirmed.
+func (t tally) unconfirmedNodes(ring *Ring) (names []string) {
+	for vote, voters := range t {
+		if vote.Finding == Unconfirmed && len(voters) >= minUnconfirmedVotes {
+			member, _ := ring.Lookup(vote.Node)
+			names = append(names, member.Name)
+		}
+	}
+
+	slices.Sort(names)
+	return names
+}
+
 // hold returns the reason not to add verdicts, if there is one.
 func (r *recorder) hold(now time.Duration, ring *Ring, votes tally, listing Listing, wellConnected bool) Hold {
 	// One vote makes a node count as silent here, because the recorder gets only some of the votes in a partition.
 	numSilent := len(listing)
-	anyUnconfirmed := false
-	for vote, voters := range votes {
+	for vote := range votes {
 		if _, listed := listing[vote.Node]; vote.Finding == Silent && !listed {
 			numSilent++
-		}
-		if vote.Finding == Unconfirmed && len(voters) >= minUnconfirmedVotes {
-			anyUnconfirmed = true
 		}
 	}
 	if numSilent > min(len(ring.members)/maxSilentDivisor, maxVerdicts) {
@@ -116,7 +128,7 @@ func (r *recorder) hold(now time.Duration, ring *Ring, votes tally, listing List
 	switch {
 	case !wellConnected:
 		return HoldLocalFault
-	case anyUnconfirmed:
+	case len(votes.unconfirmedNodes(ring)) > 0:
 		return HoldUnconfirmed
 	case now < r.brakeEndsAt:
 		return HoldMassFailure
@@ -130,6 +142,9 @@ func (r *recorder) hold(now time.Duration, ring *Ring, votes tally, listing List
 func (r *recorder) decide(now time.Duration, ring *Ring, listing Listing, wellConnected bool) Decision {
 	votes := r.countVotes(now, ring)
 	d := Decision{Hold: r.hold(now, ring, votes, listing, wellConnected)}
+	if d.Hold == HoldUnconfirmed {
+		d.Unconfirmed = votes.unconfirmedNodes(ring)
+	}
 
 	var toChange []ID
 	for id, entry := range listing {
