@@ -60,11 +60,12 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	verdicts := deadnodes.NewVerdictStore(publisherCfg, self.Name)
 
 	a.heartbeat = heartbeat.New(heartbeat.Config{
-		Self:     heartbeat.Member{Name: self.Name, Addr: self.Addrs[0]},
-		Key:      key,
-		Members:  a.newHeartbeatMemberLister(),
-		Snapshot: a.snapshotBuilder.Current,
-		Verdicts: verdicts,
+		Self:         heartbeat.Member{Name: self.Name, Addr: self.Addrs[0]},
+		Key:          key,
+		Members:      a.newHeartbeatMemberLister(),
+		Snapshot:     a.snapshotBuilder.Current,
+		Verdicts:     verdicts,
+		HasSuccessor: a.sockets.HasSuccessor,
 		OnChange: func(m heartbeat.Membership) {
 			view.SetPeers(m.Peers)
 			publisher.SetMembership(m)

@@ -130,10 +130,8 @@ func (w *watcher) run(ctx context.Context, b *source.Builder, opts WatchOptions)
 			w.queue.push(unthrottled, func(batch *source.Batch) { in.StoreAll(batch, nil) })
 		case in.DiffRefs != nil:
 			wg.Go(func() { w.watchReferenced(ctx, b, in) })
-		case in.IsOneOf(source.NodeKind) && opts.LocalNode != "":
-			wg.Go(func() { w.watchLocalNode(ctx, b, opts.LocalNode, opts.AllNodesNeeded) })
-		case in.IsOneOf(source.NodeKind) && opts.NodeList != nil:
-			wg.Go(func() { w.followNodeList(ctx, opts.NodeList) })
+		case in.IsOneOf(source.NodeKind):
+			wg.Go(func() { w.watchNodes(ctx, b, in, opts) })
 		default:
 			wg.Go(func() { w.watchList(ctx, in) })
 		}

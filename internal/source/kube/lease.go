@@ -2,8 +2,10 @@ package kube
 
 import (
 	"context"
+	"strings"
 	"time"
 
+	"github.com/google/uuid"
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -52,4 +54,14 @@ func newSingleObjectStore[T runtime.Object](name model.ObjectName, onChange func
 		onChange(obj)
 	}, cache.MetaNamespaceKeyFunc)
 	return store
+}
+
+// NewHolderIdentity returns a Lease's holder identity for one candidacy of a process. It is unique, so that a restarted
+// process does not mistake its predecessor's Lease for its own.
+func NewHolderIdentity(process string) string { return process + "/" + uuid.NewString() }
+
+// processOfHolder returns the argument of the NewHolderIdentity call that returned holder.
+func processOfHolder(holder string) string {
+	process, _, _ := strings.Cut(holder, "/")
+	return process
 }

@@ -103,12 +103,16 @@ func (f *nodeListFollower) send(ctx context.Context, handle func()) {
 	}
 }
 
-// useAllNodes starts the watch of all Nodes, unless it runs already.
+// useAllNodes replaces the watches of the node list by one of all Nodes.
 func (f *nodeListFollower) useAllNodes(ctx context.Context) {
 	stopWatches(&f.stopList, &f.stopControllerNode)
 	f.view = nil
 	f.config.headerInUse.Store(nil)
+	f.watchAllNodes(ctx)
+}
 
+// watchAllNodes starts the watch of all Nodes, unless it runs already.
+func (f *nodeListFollower) watchAllNodes(ctx context.Context) {
 	if f.stopAllNodes == nil {
 		f.stopAllNodes = startWatches(ctx, func(ctx context.Context) { f.watchList(ctx, source.NodeInput("")) })
 	}
@@ -122,7 +126,7 @@ func (f *nodeListFollower) useList(ctx context.Context) {
 		f.view = &nodelist.View{LocalNode: f.config.LocalNode}
 		watches := []func(context.Context){f.nodeWatch(f.config.LocalNode)}
 		for shard := range nodelist.NumShards {
-			watches = append(watches, f.shardWatch(shard))
+			watches = append(watches, f.shardWatch(shard, func() { f.watchAllNodes(ctx) }))
 		}
 		f.stopList = startWatches(ctx, watches...)
 	}
@@ -193,26 +197,28 @@ func (f *nodeListFollower) hasLeaderWithoutList(ctx context.Context) bool {
 		return false
 	}
 
-	holder := ptr.Deref(lease.Spec.HolderIdentity, "")
+	holder := processOfHolder(ptr.Deref(lease.Spec.HolderIdentity, ""))
 	heldFor := lease.Spec.RenewTime.Sub(lease.Spec.AcquireTime.Time)
 	return holder != "" && holder != f.header.Publisher && heldFor > nodelist.StaleAfter
 }
 
 // shardWatch returns a function that follows one shard. While the shard is missing or unreadable, its last version
-// stays in use.
-func (f *nodeListFollower) shardWatch(shard int) func(context.Context) {
+// stays in use. If there is no such version, the agent could not start, so the goroutine of run calls fallBack.
+func (f *nodeListFollower) shardWatch(shard int, fallBack func()) func(context.Context) {
 	name := model.ObjectName{Namespace: f.config.Namespace, Name: nodelist.ShardName(shard)}
 	return func(ctx context.Context) {
+		hasVersion := false
 		onChange := func(configMap *corev1.ConfigMap) {
-			if configMap == nil {
-				return
-			}
-			nodes, err := nodelist.DecodeShard(configMap)
+			nodes, err := decodeShard(name, configMap)
 			if err != nil {
 				klog.ErrorS(err, "a part of the node list is ignored until the controller writes it again")
+				if !hasVersion {
+					f.send(ctx, fallBack)
+				}
 				return
 			}
 
+			hasVersion = true
 			f.send(ctx, func() {
 				f.view.SetShard(shard, nodes)
 				f.storeNodes()
@@ -220,6 +226,14 @@ func (f *nodeListFollower) shardWatch(shard int) func(context.Context) {
 		}
 		f.watchRequiredObject(ctx, source.ConfigMapKind, name, newSingleObjectStore(name, onChange))
 	}
+}
+
+// decodeShard decodes a ConfigMap that is nil if it does not exist.
+func decodeShard(name model.ObjectName, configMap *corev1.ConfigMap) ([]*model.Node, error) {
+	if configMap == nil {
+		return nil, fmt.Errorf("ConfigMap %s does not exist", name)
+	}
+	return nodelist.DecodeShard(configMap)
 }
 
 // nodeWatch returns a function that follows one Node.

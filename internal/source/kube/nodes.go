@@ -11,8 +11,23 @@ import (
 	"minato/internal/source"
 )
 
-// watchLocalNode watches only the named Node, until ctx is canceled. Watching all Nodes is expensive: their status
-// updates would be most of an idle proxy's API traffic. It switches to all Nodes once waitUntilAllNodesNeeded returns.
+// watchNodes feeds the Nodes to b from the cheapest source that opts allows, until ctx is canceled. Watching all Nodes
+// is expensive: their status updates would be most of an idle proxy's API traffic.
+func (w *watcher) watchNodes(ctx context.Context, b *source.Builder, all source.Input, opts WatchOptions) {
+	if opts.LocalNode != "" {
+		w.watchLocalNode(ctx, b, opts.LocalNode, opts.AllNodesNeeded)
+	}
+
+	switch {
+	case ctx.Err() != nil:
+	case opts.NodeList != nil:
+		w.followNodeList(ctx, opts.NodeList)
+	default:
+		w.watchList(ctx, all)
+	}
+}
+
+// watchLocalNode watches only the named Node, until waitUntilAllNodesNeeded returns.
 func (w *watcher) watchLocalNode(ctx context.Context, b *source.Builder, name string, allNodesNeeded <-chan struct{}) {
 	localCtx, stopLocalWatch := context.WithCancel(ctx)
 	go func() {
@@ -21,9 +36,6 @@ func (w *watcher) watchLocalNode(ctx context.Context, b *source.Builder, name st
 	}()
 
 	w.watchList(localCtx, source.NodeInput(name))
-	if ctx.Err() == nil {
-		w.watchList(ctx, source.NodeInput(""))
-	}
 }
 
 // waitUntilAllNodesNeeded returns when allNodesNeeded is closed or ctx is canceled. It also returns when a Service

@@ -44,9 +44,9 @@ func AllowedKinds(ctx context.Context, client kubernetes.Interface, poolNamespac
 
 // GetNode fetches and converts the named Node. It returns nil if the Node cannot be read.
 func GetNode(ctx context.Context, client kubernetes.Interface, name string) *model.Node {
-	node, err := client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
-	if err != nil {
+	node, err := GetNodeOrZero(ctx, client, name)
+	if err != nil || node.Name == "" {
 		return nil
 	}
-	return source.ConvertNode(node)
+	return source.ConvertNode(&node)
 }

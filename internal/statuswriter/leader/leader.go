@@ -7,13 +7,13 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/leaderelection"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 
 	"minato/internal/model"
+	"minato/internal/source/kube"
 	"minato/internal/sys/wake"
 )
 
@@ -68,7 +68,7 @@ func (e Election) runElection(ctx context.Context, scale time.Duration, lead fun
 	lock := &resourcelock.LeaseLock{
 		Client:     NewLeaseClient(e.Client),
 		LeaseMeta:  metav1.ObjectMeta{Namespace: e.Lease.Namespace, Name: e.Lease.Name},
-		LockConfig: resourcelock.ResourceLockConfig{Identity: e.Identity + "/" + uuid.NewString()},
+		LockConfig: resourcelock.ResourceLockConfig{Identity: kube.NewHolderIdentity(e.Identity)},
 	}
 
 	leading := make(chan context.Context, 1)

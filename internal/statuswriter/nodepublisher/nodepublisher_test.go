@@ -171,8 +171,13 @@ type agent struct {
 }
 
 func (c *cluster) startAgent(node string, api http.HandlerFunc) *agent {
+	return c.startAgentWith(node, api, kube.WatchOptions{})
+}
+
+func (c *cluster) startAgentWith(node string, api http.HandlerFunc, opts kube.WatchOptions) *agent {
 	lease := model.ObjectName{Namespace: "kube-system", Name: "minato"}
 	a := &agent{list: &kube.NodeList{Namespace: namespace, LocalNode: node, LeaderLease: lease}}
+	opts.NodeList = a.list
 	_, a.Builder = c.watch(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, "/nodes") && r.FormValue("fieldSelector") == "" {
 			a.fullRequests.Add(1)
@@ -180,7 +185,7 @@ func (c *cluster) startAgent(node string, api http.HandlerFunc) *agent {
 			defer a.openFullRequests.Add(-1)
 		}
 		api(w, r)
-	}, kube.WatchOptions{NodeList: a.list})
+	}, opts)
 	return a
 }
 
@@ -298,8 +303,23 @@ func TestANodeThatJoinsWithoutTheControllerIsServedButNotReady(t *testing.T) {
 	}
 }
 
+func TestAProxyThatComesToNeedAllNodesReadsTheList(t *testing.T) {
+	c := newCluster(t, large)
+	c.publish(time.Now())
+
+	needed := make(chan struct{})
+	a := c.startAgentWith("node1", c.api.ServeHTTP, kube.WatchOptions{LocalNode: "node1", AllNodesNeeded: needed})
+	c.await("the agent knows only its Node", func() bool { return a.Current().NodeCount() == 1 })
+
+	close(needed)
+	c.awaitNodes(a.Builder, c.converted())
+	if n := a.fullRequests.Load(); n > 0 {
+		t.Errorf("the agent has requested all Nodes %d times", n)
+	}
+}
+
 func TestAgentsWatchAllNodesOnlyIfNobodyWillMaintainTheList(t *testing.T) {
-	longAgo := time.Now().Add(-time.Hour)
+	longAgo, successor := time.Now().Add(-time.Hour), kube.NewHolderIdentity("controller-2")
 	staleWithLeader := func(holder string, heldFor time.Duration) func(*cluster) {
 		return func(c *cluster) {
 			c.publish(longAgo)
@@ -317,10 +337,10 @@ func TestAgentsWatchAllNodesOnlyIfNobodyWillMaintainTheList(t *testing.T) {
 		forbidden bool
 		wantAll   bool
 	}{
-		"a dead controller":        {prepare: staleWithLeader("controller-1", time.Hour)},
+		"a dead controller":        {prepare: staleWithLeader(kube.NewHolderIdentity("controller-1"), time.Hour)},
 		"a released Lease":         {prepare: staleWithLeader("", time.Hour)},
-		"a controller that starts": {prepare: staleWithLeader("controller-2", time.Second)},
-		"a rolled back controller": {prepare: staleWithLeader("controller-2", time.Hour), wantAll: true},
+		"a controller that starts": {prepare: staleWithLeader(successor, time.Second)},
+		"a rolled back controller": {prepare: staleWithLeader(successor, time.Hour), wantAll: true},
 		"an older controller":      {prepare: func(*cluster) {}, wantAll: true},
 		"the RBAC of an old chart": {prepare: func(c *cluster) { c.publish(time.Now()) }, forbidden: true, wantAll: true},
 		"a chart without the list": {prepare: func(c *cluster) { deleteConfigMap(c, nodelist.HeaderName) }, wantAll: true},
@@ -335,6 +355,10 @@ func TestAgentsWatchAllNodesOnlyIfNobodyWillMaintainTheList(t *testing.T) {
 			if c.tryPublish(time.Now()) == nil {
 				c.t.Error("the controller reports no error")
 			}
+		}},
+		"a deleted shard, and no controller": {wantAll: true, prepare: func(c *cluster) {
+			c.publish(longAgo)
+			deleteConfigMap(c, nodelist.ShardName(3))
 		}},
 		"too many labels": {wantAll: true, prepare: func(c *cluster) {
 			c.publish(time.Now())

@@ -21,7 +21,7 @@ var suites = []guest.Suite{
 		"TestClientsOfADeadNodeAreReset"}},
 	{Package: "minato/internal/loadbalancer/announce/relay", Tests: []string{"TestAConnectionGoesOnWhenItsAddressMoves"}},
 	{Package: "minato/internal/loadbalancer/announce/heartbeat",
-		Tests: []string{"TestObserversTellAPulledCableFromAClosedPort"}},
+		Tests: []string{"TestObserversTellAPulledCableFromAHandover", "TestANodeWithoutItsAgentSaysSo"}},
 	{Package: "minato/test/spreading",
 		Tests: []string{"TestConnectionsSurviveTheAnnouncingNode", "TestPacketTooBigFindsItsConnection",
 			"TestPassedPacketsLeaveThroughTheQueueFQ"}},

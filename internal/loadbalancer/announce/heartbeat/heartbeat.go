@@ -135,10 +135,11 @@ type Config struct {
 	// OnChange is called after every change of the Membership, never concurrently. It is nil for an agent that only sends.
 	OnChange func(Membership)
 
-	// Snapshot and Verdicts enable observers, for the time in which Members returns nil because the cluster is too large.
-	// Set both or neither.
-	Snapshot func() *model.Snapshot
-	Verdicts VerdictStore
+	// These fields enable observers, for the time in which Members returns nil because the cluster is too large. Set all
+	// or none.
+	Snapshot     func() *model.Snapshot
+	Verdicts     VerdictStore
+	HasSuccessor func() bool // reports whether another agent has taken over the node
 }
 
 // Heartbeat sends and receives the heartbeats of one agent. Its methods are safe for concurrent use.

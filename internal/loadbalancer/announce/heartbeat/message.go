@@ -31,9 +31,10 @@ const (
 	versionWithLinks    = 3 // the version of a message that contains a link report
 	versionForObservers = 4 // the version of a message of package observer
 
-	heardFlag  = 1 << 0
-	listedFlag = 1 << 1
-	voteLen    = 8 + 1
+	heardFlag    = 1 << 0
+	listedFlag   = 1 << 1
+	replacedFlag = 1 << 2
+	voteLen      = 8 + 1
 
 	versionOffset = len(magic)
 	stateOffset   = versionOffset + 1
@@ -86,6 +87,9 @@ func appendObserverMessage(b []byte, m observer.Message) []byte {
 	if m.Listed {
 		flags |= listedFlag
 	}
+	if m.Replaced {
+		flags |= replacedFlag
+	}
 
 	b = append(b, byte(m.Kind), flags)
 	for _, vote := range m.Votes {
@@ -100,7 +104,12 @@ func parseObserverMessage(b []byte) (m observer.Message, ok bool) {
 		return m, false
 	}
 
-	m = observer.Message{Kind: observer.Kind(b[0]), Heard: b[1]&heardFlag != 0, Listed: b[1]&listedFlag != 0}
+	m = observer.Message{
+		Kind:     observer.Kind(b[0]),
+		Heard:    b[1]&heardFlag != 0,
+		Listed:   b[1]&listedFlag != 0,
+		Replaced: b[1]&replacedFlag != 0,
+	}
 	for b = b[2:]; len(b) >= voteLen; b = b[voteLen:] {
 		node := observer.ID(binary.BigEndian.Uint64(b))
 		m.Votes = append(m.Votes, observer.Vote{Node: node, Finding: observer.Finding(b[voteLen-1])})

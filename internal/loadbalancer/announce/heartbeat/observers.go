@@ -119,9 +119,10 @@ func (h *Heartbeat) sayGoodbye() {
 		return
 	}
 
+	hasSuccessor := h.cfg.HasSuccessor()
 	const copies = 3 // packets get lost
 	for range copies {
-		h.observation.agent.Leave()
+		h.observation.agent.Leave(hasSuccessor)
 	}
 	h.paused = true
 }

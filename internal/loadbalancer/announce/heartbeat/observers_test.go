@@ -24,6 +24,7 @@ func TestMessagesForObserversAreParsed(t *testing.T) {
 	}{
 		{observer.Message{Kind: observer.Ping, Heard: true}, true},
 		{observer.Message{Kind: observer.Ping, Listed: true}, true},
+		{observer.Message{Kind: observer.Goodbye, Replaced: true}, true},
 		{observer.Message{Kind: observer.Report, Votes: []observer.Vote{vote, vote}}, true},
 		{observer.Message{Kind: observer.Report, Votes: make([]observer.Vote, observer.MaxSubjects+1)}, false},
 		{observer.Message{Kind: observer.Goodbye + 1}, false},
@@ -73,7 +74,7 @@ func largeCluster(members ...Member) Config {
 			e.SetNode(&model.Node{Name: fmt.Sprint("absent", i)})
 		}
 	})
-	return Config{Key: key, Members: func() []Member { return nil },
+	return Config{Key: key, Members: func() []Member { return nil }, HasSuccessor: func() bool { return true },
 		Snapshot: func() *model.Snapshot { return snapshot }, Verdicts: &memoryLease{}}
 }
 
@@ -87,7 +88,7 @@ func TestAnAgentWithObserversAnswersAnAgentWithout(t *testing.T) {
 	listenTo(t, nsA, all[0], all, Member{}).eventually(t, "b", model.PeerHealthy)
 }
 
-func TestObserversTellAPulledCableFromAClosedPort(t *testing.T) {
+func TestObserversTellAPulledCableFromAHandover(t *testing.T) {
 	nsA, nsB, all := twoNodes(t)
 	for i := range 4 {
 		m := member(fmt.Sprint("a", i), fmt.Sprint("192.0.2.", 10+i))
@@ -106,37 +107,36 @@ func TestObserversTellAPulledCableFromAClosedPort(t *testing.T) {
 	}
 
 	for _, agent := range agents {
-		agent.awaitNoHold(t)
+		await(t, "the recorders are warm", agent.holdsBackNoVerdicts)
 	}
 	netnstest.Run(t, nsB, "ip", "link", "set", "eth0", "down")
 	agents["a"].eventually(t, "b", model.PeerDead)
 
-	// The agent exits while its goodbye cannot arrive, so only its kernel can say that the node is up.
-	agents["b"].stop()
 	netnstest.Run(t, nsB, "ip", "link", "set", "eth0", "up")
-	for deadline := time.Now().Add(wait); ; time.Sleep(heartbeatInterval) {
+	await(t, "the verdict ends", func() bool {
+		_, hasVerdict := agents["a"].state("b")
+		return !hasVerdict
+	})
+
+	agents["b"].stop()
+	await(t, "a recorder misses b's successor", func() bool {
 		_, nodesOfA := agents["a"].VerdictHold()
 		_, nodesOfA0 := agents["a0"].VerdictHold() // five of the six agents are recorders
-		_, hasVerdict := agents["a"].state("b")
-		if slices.Contains(append(nodesOfA, nodesOfA0...), "b") && !hasVerdict {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("verdict on b: %t; held back for %q and %q", hasVerdict, nodesOfA, nodesOfA0)
-		}
-	}
+		return slices.Contains(nodesOfA, "b") || slices.Contains(nodesOfA0, "b")
+	})
 }
 
-// awaitNoHold waits until an agent uses observers, and holds back no verdicts.
-func (e *ear) awaitNoHold(t *testing.T) {
+func (e *ear) holdsBackNoVerdicts() bool {
+	e.Heartbeat.mu.Lock()
+	defer e.Heartbeat.mu.Unlock()
+	return e.observation != nil && e.observation.decision.Hold == ""
+}
+
+func await(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(wait); time.Now().Before(deadline); time.Sleep(heartbeatInterval) {
-		e.Heartbeat.mu.Lock()
-		ready := e.observation != nil && e.observation.decision.Hold == ""
-		e.Heartbeat.mu.Unlock()
-		if ready {
-			return
+	for deadline := time.Now().Add(wait); !condition(); time.Sleep(heartbeatInterval) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timeout: %s", what)
 		}
 	}
-	t.Fatalf("%s still holds back verdicts", e.cfg.Self.Name)
 }

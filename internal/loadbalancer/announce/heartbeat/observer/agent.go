@@ -63,6 +63,8 @@ type Message struct {
 	Heard  bool   // in a Ping: the observer receives the node's answers
 	Listed bool   // in a Ping: the observer has read a verdict on the node
 	Votes  []Vote // in a Report
+
+	Replaced bool // in a Goodbye: another agent has taken over the node
 }
 
 // Vote is an observer's finding about one node. There is no vote about a node that needs no attention.
@@ -170,7 +172,7 @@ func (a *Agent) Receive(from ID, m Message) {
 			s.recordAck(a.now)
 		}
 	case Goodbye:
-		a.recordExit(from)
+		a.recordExit(from, m.Replaced)
 	case Report:
 		if a.recorder != nil {
 			a.recorder.reports[from] = report{votes: m.Votes, receivedAt: a.now}
@@ -182,23 +184,29 @@ func (a *Agent) Receive(from ID, m Message) {
 func (a *Agent) RecordClosedPort(addr netip.Addr) {
 	for _, s := range a.subjects {
 		if member, _ := a.ring.Lookup(s.id); member.Addr == addr {
-			a.recordExit(s.id)
+			a.recordExit(s.id, false)
 		}
 	}
 }
 
 // recordExit records that a node is up, but its agent has exited. The node's silence then leads to no verdict, because
 // the next agent may be of an earlier release, which never answers.
-func (a *Agent) recordExit(node ID) {
-	if s := a.findSubject(node); s != nil && s.state != exited {
-		*s = subject{id: node, state: exited, since: a.now}
+func (a *Agent) recordExit(node ID, hasSuccessor bool) {
+	s := a.findSubject(node)
+	if s == nil || s.state == exited || s.state == replaced {
+		return
+	}
+
+	*s = subject{id: node, state: exited, since: a.now}
+	if hasSuccessor {
+		s.state = replaced
 	}
 }
 
-// Leave tells this node's observers that the agent exits.
-func (a *Agent) Leave() {
+// Leave tells this node's observers that the agent exits, and whether another agent has taken over the node.
+func (a *Agent) Leave(hasSuccessor bool) {
 	for _, o := range a.observers {
-		a.send(o.id, Message{Kind: Goodbye})
+		a.send(o.id, Message{Kind: Goodbye, Replaced: hasSuccessor})
 	}
 }
 
@@ -357,7 +365,11 @@ func (a *Agent) hasVerdict(listed bool) bool {
 		return a.now < a.trustOwnCopyUntil
 	}
 
-	// If this agent has seen its verdict come and go, then the outdated copies are those of the observers.
+	// If this agent has seen its verdict come and go, then the outdated copies are those of the observers,
+	// until they have seen it go too.
+	if a.mostObservers(func(o observerState) bool { return !o.listed }) {
+		a.trustObserversAt = 0
+	}
 	return a.now >= a.trustObserversAt && a.mostObservers(func(o observerState) bool { return o.listed })
 }
 

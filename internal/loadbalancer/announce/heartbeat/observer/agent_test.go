@@ -202,33 +202,41 @@ func TestAnOutdatedCopyOfTheLeaseLeavesNoAddressDark(t *testing.T) {
 	}
 }
 
+func (s *simulation) closePort(n *simNode) {
+	member, _ := s.ring.Lookup(n.id)
+	for _, o := range s.observersOf(n) {
+		o.agent.RecordClosedPort(member.Addr)
+	}
+}
+
 // An agent of an earlier release sends nothing, so the simulation treats it as dead.
 func TestAnEarlierReleaseSuspendsAllVerdicts(t *testing.T) {
-	for name, exit := range map[string]func(*simulation, *simNode){
-		"goodbye": func(_ *simulation, n *simNode) { n.agent.Leave() },
-		"closed port": func(s *simulation, n *simNode) {
-			member, _ := s.ring.Lookup(n.id)
-			for _, o := range s.observersOf(n) {
-				o.agent.RecordClosedPort(member.Addr)
-			}
-		},
-		"never heard": func(s *simulation, n *simNode) {
+	for name, c := range map[string]struct {
+		exit func(*simulation, *simNode)
+		// A node whose agent exits without a successor normally leaves the ring, so its observers wait for that.
+		patience time.Duration
+	}{
+		"handover":    {func(_ *simulation, n *simNode) { n.agent.Leave(true) }, 0},
+		"goodbye":     {func(_ *simulation, n *simNode) { n.agent.Leave(false) }, VerdictTTL - confirmTimeout},
+		"closed port": {(*simulation).closePort, VerdictTTL - confirmTimeout},
+		"never heard": {func(s *simulation, n *simNode) {
 			for _, o := range s.observersOf(n) {
 				s.restart(o)
 			}
-		},
+		}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, old := newQuietCluster(t)
 			failed := s.byID[s.ring.members[90].ID]
 			s.mayAccuse = func(n *simNode) bool { return n == failed }
+			c.exit(s, old)
+			old.dead = true
+			s.run(c.patience)
+
 			failed.dead = true
 			s.run(2 * time.Second)
 			s.wantListed(failed)
-
-			exit(s, old)
-			old.dead = true
-			s.run(7 * time.Second)
+			s.run(5 * time.Second)
 			s.wantListed()
 			d := s.byID[s.ring.recorders()[0]].last
 			if !d.Hold.IsClusterWide() || !slices.Equal(d.Unconfirmed, []string{s.ring.members[60].Name}) {
@@ -239,6 +247,33 @@ func TestAnEarlierReleaseSuspendsAllVerdicts(t *testing.T) {
 			s.run(2 * time.Second)
 			s.wantListed(failed)
 		})
+	}
+}
+
+func TestAVerdictStaysWhileItsNodeReboots(t *testing.T) {
+	s, n := newQuietCluster(t)
+	n.dead = true
+	s.run(20 * time.Second)
+
+	s.closePort(n)
+	s.run(30 * time.Second)
+	s.wantListed(n)
+}
+
+func TestANodeWithoutTheAPILearnsOfItsSecondVerdict(t *testing.T) {
+	s, n := newQuietCluster(t)
+	s.mayAccuse = func(accused *simNode) bool { return accused == n }
+	n.mute = true
+	s.run(3 * time.Second)
+	n.mute = false
+	s.run(10 * time.Second)
+	s.wantListed()
+
+	n.mute, n.lacksAPI = true, true
+	s.run(3 * time.Second)
+	s.wantListed(n)
+	if n.last.Self != model.PeerDead {
+		t.Error("the node still announces")
 	}
 }
 

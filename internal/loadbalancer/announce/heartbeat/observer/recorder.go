@@ -47,7 +47,7 @@ type Hold string
 // The reasons for a Hold.
 const (
 	HoldWarmUp      Hold = "this agent has only just started to count votes"
-	HoldUnconfirmed Hold = "some ready agents do not answer, and may be of an earlier release"
+	HoldUnconfirmed Hold = "some ready agents do not answer (an earlier release, or blocked heartbeats)"
 	HoldMassFailure Hold = "a large part of the cluster seems silent"
 	HoldLocalFault  Hold = "this agent does not hear most of its neighbours"
 )

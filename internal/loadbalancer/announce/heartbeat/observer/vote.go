@@ -12,6 +12,7 @@ const (
 	neverHeard subjectState = iota
 	confirmed               // the agent has answered, so it knows these rules
 	exited                  // the agent has said goodbye, or its port is closed
+	replaced                // the agent has said goodbye, and its successor has not answered yet
 )
 
 // subject is a node that this agent observes.
@@ -48,6 +49,8 @@ func (s *subject) finding(now time.Duration, listed bool) Finding {
 		return Unconfirmed // a dead node would have left the ring by now
 	case s.state == neverHeard && listed:
 		return 0 // the node had died before this agent started to observe it
+	case s.state == exited && now-s.since < VerdictTTL:
+		return 0 // the node shuts down or reboots, and will leave the ring before another agent is ready on it
 	case now-s.since >= confirmTimeout:
 		return Unconfirmed
 	}
