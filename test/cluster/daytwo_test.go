@@ -33,7 +33,7 @@ func TestDayTwo(t *testing.T) {
 	admin.expect("status", 0, "agents on 2 nodes", "minato-agent-.* - .* ok$", "minato-controller-.* yes .* ok$",
 		"minato-dns-.* yes .* ok$", "minato-ingress-.* yes .* ok$", exposed+" +minato-system/minato-ingress +node")
 	c.Outside.Eventually(t, "curl", "-sf", "-m", "2", exposed)
-	announcer := c.announcer(t).Name
+	announcer := c.announcerOf(t, exposed).Name
 	admin.expect("status", 0, exposed+" +minato-system/minato-ingress +"+announcer+"$")
 	admin.expect("doctor", 0, "ok +heartbeats", "ok +kernel +.* on 2 nodes", "ok +kube-proxy", "ok +nodes")
 	admin.expect("diff", 0)

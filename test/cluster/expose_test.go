@@ -29,12 +29,12 @@ func TestLoadBalancerAndIngress(t *testing.T) {
 	})
 	c.expectRights(t)
 
-	first := c.announcer(t)
+	first := c.announcerOf(t, exposed)
 	first.Run(t, "ip", "link", "set", "eth0", "down")
 	failed := time.Now()
 	second := first
 	for second == first && time.Since(failed) < time.Minute {
-		second = c.announcer(t)
+		second = c.announcerOf(t, exposed)
 	}
 	t.Logf("the address left %s after %s", first.Name, time.Since(failed))
 	if time.Since(failed) > 20*time.Second { // its Node becomes NotReady after 40 s at the earliest
@@ -46,7 +46,7 @@ func TestLoadBalancerAndIngress(t *testing.T) {
 	c.Kubectl(t, "wait", "--for=condition=Ready=Unknown", "node/"+second.Name, "--timeout=3m")
 	third := second
 	for start := time.Now(); third == second && time.Since(start) < time.Minute; time.Sleep(100 * time.Millisecond) {
-		third = c.announcer(t)
+		third = c.announcerOf(t, exposed)
 	}
 	if third == second || third == first {
 		t.Errorf("%s has the address, although it is not Ready", third.Name)
@@ -76,10 +76,10 @@ func (c *Cluster) expectExposed(t *testing.T) {
 	}
 }
 
-// announcer is the node to which clients send packets for the load balancer's address.
-func (c *Cluster) announcer(t *testing.T) *Machine {
+// announcerOf returns the node to which clients send packets for a load balancer's address.
+func (c *Cluster) announcerOf(t *testing.T, address string) *Machine {
 	t.Helper()
-	neighbour := strings.Fields(c.Outside.Run(t, "ip", "neigh", "show", exposed))
+	neighbour := strings.Fields(c.Outside.Run(t, "ip", "neigh", "show", address))
 	at := slices.Index(neighbour, "lladdr") + 1
 	i := slices.IndexFunc(c.Nodes, func(n *Machine) bool {
 		return at > 0 && strings.Contains(n.Run(t, "ip", "link", "show", "eth0"), neighbour[at])

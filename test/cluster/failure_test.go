@@ -18,7 +18,12 @@ var control = flag.Bool("control", false,
 
 // TestNodeFailure switches off a node while clients use the Services. Everything that begins more than a second later
 // succeeds, although the API does not know yet that the node is gone.
-func TestNodeFailure(t *testing.T) {
+func TestNodeFailure(t *testing.T) { failNode(t, false) }
+
+// TestNodeFailureWithoutTheAPI does the same while the API server is down.
+func TestNodeFailureWithoutTheAPI(t *testing.T) { failNode(t, true) }
+
+func failNode(t *testing.T, withoutAPI bool) {
 	c := New(t, "nginx:1.12")
 	victim, watched := c.Nodes[0], 30*time.Second // the Node becomes NotReady after 40 s at the earliest
 	var addresses []string
@@ -34,17 +39,36 @@ func TestNodeFailure(t *testing.T) {
 		toMinato, _ := documentedPatches(t)
 		c.Kubectl(t, "apply", "-f", "testdata/kube-dns.yaml")
 		c.shell(t, toMinato)
-		victim, addresses = c.announcer(t), []string{exposed + ":80", lastOne + ":80"}
+		victim, addresses = c.announcerOf(t, exposed), []string{exposed + ":80", lastOne + ":80"}
 	}
 	c.expectKubeDNS(t)
+	c.expectFailover(t, failover{victim: victim, addresses: addresses, withoutAPI: withoutAPI, limit: time.Second,
+		watched: watched})
+}
 
+// failover describes a node's failure.
+type failover struct {
+	victim     *Machine
+	addresses  []string      // of load balancers
+	withoutAPI bool          // the API server is stopped first
+	limit      time.Duration // every connection and query that begins later must succeed
+	udpGrace   time.Duration // how much longer a query may be lost, because its port still has a flow to a dead DNS pod
+	watched    time.Duration // how long clients go on
+}
+
+// expectFailover switches off a node under traffic.
+func (c *Cluster) expectFailover(t *testing.T, want failover) {
+	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	wait := c.useServices(ctx, t, victim, addresses)
+	wait := c.useServices(ctx, t, want.victim, want.addresses)
+	if want.withoutAPI {
+		c.killAPI(t)
+	}
 	time.Sleep(5 * time.Second) // all is well
 	failure := time.Now()
-	victim.SwitchOff(t)
-	time.Sleep(watched)
+	want.victim.SwitchOff(t)
+	time.Sleep(want.watched)
 	cancel()
 	for _, o := range wait() {
 		if o.all == len(o.failed) {
@@ -59,7 +83,12 @@ func TestNodeFailure(t *testing.T) {
 		after := last.At.Sub(failure)
 		t.Logf("%s: %d of %d failed; the last one began %.1f s after the failure",
 			o.name, len(o.failed), o.all, after.Seconds())
-		if after > time.Second && !*control {
+
+		limit := want.limit
+		if o.isUDP {
+			limit += want.udpGrace
+		}
+		if after > limit && !*control {
 			t.Errorf("%s: %v", o.name, last)
 		}
 	}
@@ -68,6 +97,7 @@ func TestNodeFailure(t *testing.T) {
 // outcome is what became of connections to one address, or of questions about names.
 type outcome struct {
 	name   string
+	isUDP  bool
 	all    int
 	failed []load.Failure
 }
@@ -103,11 +133,11 @@ func (c *Cluster) useServices(ctx context.Context, t *testing.T, except *Machine
 	return func() (all []outcome) {
 		for _, l := range loads {
 			l.Wait()
-			all = append(all, outcome{l.Address, l.Connections(), l.Failed()})
+			all = append(all, outcome{name: l.Address, all: l.Connections(), failed: l.Failed()})
 		}
 		asking.Wait()
 		for _, q := range names {
-			o := outcome{name: "questions on " + q.From.NS.String(), all: q.Asked}
+			o := outcome{name: "questions on " + q.From.NS.String(), isUDP: true, all: q.Asked}
 			for _, l := range q.Lost {
 				o.failed = append(o.failed, load.Failure{At: l.At, Err: l.Err})
 			}

@@ -33,7 +33,7 @@ func TestAPIOutage(t *testing.T) {
 	c.expectKubeDNS(t)
 	ways := append(c.ways(t, "web", clusterIP, nodePort), c.outside("web", exposed+":80"), c.ingress("web", lastOne+":80"))
 
-	first := c.announcer(t)
+	first := c.announcerOf(t, exposed)
 	c.killAPI(t)
 	c.expectNoLoss(t, ways[:len(ways)-1], func() { // the HTTP proxy of the node starts anew
 		first.Run(t, "sh", "-c", "kill -9 $(pidof minato-agent)")

@@ -25,6 +25,10 @@ type operated struct {
 func newOperated(t *testing.T, nodes int) operated {
 	layout := Default
 	layout.Nodes, layout.Compact, layout.Addons = layout.Nodes[:nodes], true, true
+	return newOperatedWith(t, layout)
+}
+
+func newOperatedWith(t *testing.T, layout Layout) operated {
 	c := operated{NewWith(t, layout, "nginx:1.12"), within(layout.LAN, 0, 200)}
 	c.pushAgent(t)
 	c.Kubectl(t, "apply", "--filename="+c.edit(t, readFile(t, "testdata/web.yaml"), "        readinessProbe:",

@@ -3,7 +3,8 @@
 // Package observers_test runs real agents in network namespaces on one LAN, with a real API server, in a cluster that
 // is large enough for observers. Nodes without agents make up for the agents that a small machine cannot carry.
 //
-// There are no kubelets or controllers: every Node stays Ready, and the test writes the EndpointSlices.
+// There are no kubelets, and none of Kubernetes' controllers: every Node stays Ready, and the test writes the
+// EndpointSlices.
 package observers_test
 
 import (
@@ -81,6 +82,8 @@ type cluster struct {
 	stopAPI func()
 	dir     string
 	nodes   []*node
+	// commonArgs are the flags that all processes need beside a controller.
+	commonArgs []string
 
 	mu          sync.Mutex
 	listed      []string        // the nodes that have a verdict now
@@ -95,8 +98,16 @@ func (c *cluster) must(err error) {
 	}
 }
 
+// installation says whether a cluster has minato-controller.
+type installation string
+
+const (
+	chart          installation = "chart"
+	plainManifests installation = "plain manifests"
+)
+
 // newCluster starts the API and the agents, in a cluster of numNodes Nodes.
-func newCluster(t *testing.T, numAgents, numNodes int) *cluster {
+func newCluster(t *testing.T, kind installation, numAgents, numNodes int) *cluster {
 	c := &cluster{t: t, lan: netnstest.NewNamespace(t, "lan"), dir: t.TempDir(), everListed: map[string]bool{}}
 	netnstest.Run(t, c.lan, "ip", "link", "add", "lan", "address", "02:00:00:00:00:00", "up", "type", "bridge")
 	netnstest.Run(t, c.lan, "ip", "address", "add", lanAddr+"/16", "dev", "lan")
@@ -111,6 +122,9 @@ func newCluster(t *testing.T, numAgents, numNodes int) *cluster {
 	}
 	c.createService(namespace, model.AgentServiceName, corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone}, c.nodes)
 	c.createLoadBalancers()
+	if kind == chart {
+		c.startController()
+	}
 
 	c.must(os.WriteFile(filepath.Join(c.dir, "key"), []byte(strings.Repeat("k", 32)), 0o600))
 	for _, n := range c.nodes {
@@ -283,6 +297,7 @@ func (c *cluster) startProcess(n *node, path string, args ...string) {
 	log, err := os.CreateTemp(c.dir, n.name+"-*.log")
 	c.must(err)
 
+	args = append(args, c.commonArgs...)
 	cmd := exec.Command(path, append(args, "--kubeconfig", filepath.Join(c.dir, "kubeconfig"), "--node-name", n.name,
 		"--service-cidr", "10.96.0.0/12", "--components", "proxy,loadbalancer", "--state-dir", n.dir,
 		"--agent-namespace", namespace)...)

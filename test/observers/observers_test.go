@@ -109,9 +109,12 @@ func TestFailures(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	c := newCluster(t, numAgents, max(numAgents, *minNodes))
+	numNodes := max(numAgents, *minNodes)
+	c := newCluster(t, chart, numAgents, numNodes)
+	c.reportStatuses(numNodes)
 	c.awaitOneAnnouncer()
 	time.Sleep(calmPeriod)
+	c.wantNodeList()
 	owners := c.awaitOneAnnouncer()
 	announcers := c.ownersInOrder(owners)
 	if *idleTime > 0 {
@@ -177,8 +180,14 @@ func TestFailures(t *testing.T) {
 
 func TestGrowingShrinkingAndRollingBack(t *testing.T) {
 	testenv.RequireEnv(t, "MINATO_OBSERVERS", "test-observers")
+	for _, kind := range []installation{chart, plainManifests} {
+		t.Run(string(kind), func(t *testing.T) { growShrinkAndRollBack(t, kind) })
+	}
+}
+
+func growShrinkAndRollBack(t *testing.T, kind installation) {
 	const limit = model.MaxHeartbeatNodes
-	c := newCluster(t, 12, limit)
+	c := newCluster(t, kind, 12, limit)
 	c.awaitOneAnnouncer()
 	time.Sleep(5 * time.Second)
 	owners := c.awaitOneAnnouncer()
@@ -229,7 +238,7 @@ func TestGrowingShrinkingAndRollingBack(t *testing.T) {
 // Without a verdict, a connection to a dead node is reset only when its Node is deleted.
 func TestAVerdictLetsConnectionsToADeadNodeBeReset(t *testing.T) {
 	testenv.RequireEnv(t, "MINATO_OBSERVERS", "test-observers")
-	c := newCluster(t, 12, model.MaxHeartbeatNodes+1)
+	c := newCluster(t, chart, 12, model.MaxHeartbeatNodes+1)
 	client, victim := c.nodes[0], c.nodes[1]
 
 	// The pod never accepts, so its connections stay open.
