@@ -35,12 +35,12 @@ func TestLargeCluster(t *testing.T) {
 	c.expose(t)
 	c.addNodesWithoutMachines(t, 100)
 
-	announcer := c.announcerOf(t, c.address)
-	watchesBefore := c.watchesOfAllNodes(t)
-	c.underTraffic(t, "upgrade", true, func() {
-		c.helm(t, append([]string{"upgrade"}, c.today()...)...)
+	upgrade := func(flags ...string) {
+		c.helm(t, append([]string{"upgrade"}, c.today(flags...)...)...)
 		c.awaitRollouts(t)
-	})
+	}
+	watchesBefore := c.watchesOfAllNodes(t)
+	c.underTraffic(t, "upgrade", true, func() { upgrade() })
 	c.awaitWatchesOfAllNodes(t, watchesBefore-len(c.members()))
 	c.expectOnlyTheControllerWritesTheNodeList(t)
 
@@ -50,12 +50,11 @@ func TestLargeCluster(t *testing.T) {
 	})
 	c.awaitWatchesOfAllNodes(t, watchesBefore)
 
-	// The controller moves to a worker, so that it can die without the API server.
-	c.underTraffic(t, "upgrade again", true, func() {
-		c.helm(t, append([]string{"upgrade"}, c.today(
-			`--set=controller.nodeSelector.kubernetes\.io/hostname=`+announcer.Name)...)...)
-		c.awaitRollouts(t)
-	})
+	c.underTraffic(t, "upgrade again", true, func() { upgrade() })
+
+	// The controller moves to the node that will die, away from the API server.
+	announcer := c.announcerOf(t, c.address)
+	upgrade(`--set=controller.nodeSelector.kubernetes\.io/hostname=` + announcer.Name)
 	const unhealthy = 1 // the exit code, because the Nodes without machines have no proxy
 	admin.expect("doctor", unhealthy, "no node has a verdict of its observers")
 
