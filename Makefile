@@ -7,8 +7,16 @@ export CGO_ENABLED := 0
 export PATH := $(CURDIR)/.cache/go/bin:$(PATH)
 export GOTOOLCHAIN := $(shell scripts/toolchain)
 unexport GOROOT
-VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo 0.1.0-dev)
-LDFLAGS := -s -w -X minato/internal/sys/version.Release=$(VERSION)
+# Only a release has the bare number. Other builds add their commit after a "+", which no image tag may contain.
+NUMBER := $(file <internal/sys/version/VERSION)
+ifeq ($(filter release,$(MAKECMDGOALS)),)
+VERSION ?= $(NUMBER)+$(shell git describe --exclude='*' --always --abbrev=8 --dirty 2>/dev/null || echo dev)
+TAG := latest
+else
+VERSION ?= $(NUMBER)
+TAG := $(firstword $(subst +, ,$(VERSION)))
+endif
+LDFLAGS := -s -w -X minato/internal/sys/version.stamp=$(VERSION)
 BIN := bin/minato
 CNI := internal/cluster/cni/bin/minato-cni
 BUILD_CNI = go build -ldflags '$(LDFLAGS)' -o $(CNI) ./cmd/minato-cni
@@ -84,7 +92,7 @@ agent: ## build bin/minato-agent, for a node of an existing cluster
 client: ## build bin/kubectl-minato, with the commands that only need an API; also on macOS
 	@scripts/build -ldflags '$(LDFLAGS)' -o bin/kubectl-minato ./cmd/kubectl-minato
 
-IMAGE ?= localhost/minato-agent:latest
+IMAGE ?= localhost/minato-agent:$(TAG)
 image: ## write the container image of minato-agent to bin/minato-agent.tar; PUSH=1 also sends it to its registry (IMAGE=name:tag)
 	for arch in amd64 arm64; do \
 		GOOS=linux GOARCH=$$arch go build -trimpath -ldflags '$(LDFLAGS)' -o bin/linux-$$arch/minato-agent ./cmd/minato-agent || exit; \
@@ -92,7 +100,7 @@ image: ## write the container image of minato-agent to bin/minato-agent.tar; PUS
 	go run ./deploy/image $(if $(PUSH),-push) $(IMAGE) bin/minato-agent.tar \
 		amd64=bin/linux-amd64/minato-agent arm64=bin/linux-arm64/minato-agent
 
-CONTAINER ?= localhost/minato:latest
+CONTAINER ?= localhost/minato:$(TAG)
 ARCH = $(shell go env GOHOSTARCH)
 bin/base.tar: scripts/image-base
 	@scripts/setup image
@@ -105,7 +113,7 @@ container: build bin/base.tar ## write the container image of `minato up` to bin
 manifests: ## write the plain manifests in deploy from the Helm chart
 	cd test/chart && go test -count=1 -run ThoseOfTheChart . -update
 
-MKDOCS = scripts/setup docs && PYTHONDONTWRITEBYTECODE=1 mkdocs
+MKDOCS = scripts/setup docs && PYTHONDONTWRITEBYTECODE=1 MINATO_SITE_NAME='minato $(VERSION)' mkdocs
 docs: ## build the manual as a site with search, in bin/site; a broken link fails
 	@$(MKDOCS) build --config-file deploy/site/mkdocs.yml
 
@@ -115,12 +123,18 @@ docs-serve: ## show that site at http://127.0.0.1:8000, and rebuild it when a pa
 RELEASE_URL ?= https://example.com/minato/$(VERSION)
 release: export EXACT_GO = 1
 release: export GOTOOLCHAIN := $(shell EXACT_GO=1 scripts/toolchain)
-release: image ## write programs, packages, images, chart, manifests, manual, SBOMs and checksums to bin/release (RELEASE_URL)
+release: | toolchain ## write programs, packages, images, chart, manifests, manual, SBOMs and checksums to bin/release (RELEASE_URL)
 	@scripts/setup image
 	scripts/release '$(VERSION)' '$(IMAGE)' '$(RELEASE_URL)' '$(CONTAINER)' $(if $(PUSH),-push)
 
 ##@ Test
 .PHONY: check lint vuln test ci test-all test-race test-netns test-walkthrough test-walkthrough-dual test-walkthrough-ipv6 test-container test-helm images
+
+# With RELEASE, a suite tests the binary, the chart and the image in that directory.
+.PHONY: tested
+tested: $(if $(RELEASE),,build)
+	$(if $(RELEASE),install -D '$(RELEASE)/minato-linux-$(ARCH)' $(BIN))
+test-cluster conformance conformance-gateway: export MINATO_RELEASE = $(abspath $(RELEASE))
 
 # A suite that is asked for by name fails if it lacks privileges or a program; see internal/sys/testenv.
 test-%: export CI = true
@@ -180,13 +194,14 @@ images: ## make the test images from Debian packages
 ##@ Test on other systems and releases
 .PHONY: test-cluster test-vm test-packages test-apps test-shop test-observers test-installs test-upgrade cross
 
-test-cluster: build ## test minato on clusters of kubeadm (needs micromamba); RUN=regex chooses tests; HOLD=1 keeps each cluster until Ctrl+C; RELEASE=bin/release
+test-cluster: tested ## test minato on clusters of kubeadm (needs micromamba); RUN=regex chooses tests; HOLD=1 keeps each cluster until Ctrl+C; RELEASE=bin/release
 	@scripts/setup cluster
 	@! echo TestKernelWithoutDup | grep -qE '$(RUN)' || scripts/setup vm
-	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) MINATO_RELEASE=$(abspath $(RELEASE)) \
+	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) \
 		go test -count=1 -v -timeout $(if $(HOLD),0,3h) -run '$(RUN)' . $(if $(HOLD),-args -hold)
 
-test-vm: $(if $(RELEASE),,release) ## as root: use a release on Debian 12 and 13 and on arm64, in QEMU; RELEASE=bin/release, RUN=regex, SKIP=regex, HOLD=1
+test-vm: ## as root: use a release on Debian 12 and 13 and on arm64, in QEMU; RELEASE=bin/release, RUN=regex, SKIP=regex, HOLD=1
+	$(if $(RELEASE),,@$(MAKE) --no-print-directory release)
 	@scripts/setup vm
 	$(if $(RUN),,go run ./test/vm/prepare -all)
 	MINATO_RELEASE=$(abspath $(or $(RELEASE),bin/release)) go test -vet=off -count=1 -v -timeout 0 -run '$(RUN)' \
@@ -222,13 +237,13 @@ cross: $(CNI) $(CRDS) ## check that the programs build for linux/arm64; without 
 ##@ Compare with upstream
 .PHONY: conformance conformance-gateway oracle oracle-dns oracle-ingress oracle-http2
 
-conformance: build ## run upstream's conformance specs and write docs/reference/conformance.md (40 minutes); TARGET=up or agent, FOCUS=regex, SKIP=regex
+conformance: tested ## run upstream's conformance specs and write docs/reference/conformance.md (40 minutes); TARGET=up or agent, FOCUS=regex, SKIP=regex
 	@scripts/setup cluster
 	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 0 \
 		-run 'TestConformance/$(TARGET)' . -args -reports $(CURDIR)/bin/conformance -focus '$(FOCUS)' -skip '$(SKIP)'
 	$(if $(FOCUS),,go run ./test/conformance bin/conformance docs/reference/conformance.md $(TARGET))
 
-conformance-gateway: build ## run the Gateway API's suite and write docs/reference/conformance-gateway.yaml; TARGET=agent, RUN=regex, FLAGS
+conformance-gateway: tested ## run the Gateway API's suite and write docs/reference/conformance-gateway.yaml; TARGET=agent, RUN=regex, FLAGS
 	@scripts/setup cluster
 	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 0 \
 		-run 'TestGatewayConformance/$(or $(TARGET),up)' . -args -gateway-report $(CURDIR)/docs/reference/conformance-gateway.yaml \

@@ -19,6 +19,9 @@ import (
 	"minato/examples"
 )
 
+// ofCluster is the kind of the image of `minato up`.
+var ofCluster = kind{packCluster, types.DockerManifestList, writeForDocker}
+
 // packCluster makes the image of `minato up`. It has Docker's format, because OCI's has no health check. The arguments
 // of `docker run` are further flags of `up`.
 func packCluster(arch, program string) (v1.Image, error) {
@@ -78,7 +81,7 @@ func homeLayer() (v1.Layer, error) {
 
 // writeForDocker writes one archive for each architecture, since `docker load` takes several only with the image store
 // of containerd.
-func writeForDocker(tag name.Tag, all v1.ImageIndex, file string) error {
+func writeForDocker(tags []name.Tag, all v1.ImageIndex, file string) error {
 	index, err := all.IndexManifest()
 	if err != nil {
 		return err
@@ -89,7 +92,11 @@ func writeForDocker(tag name.Tag, all v1.ImageIndex, file string) error {
 			return err
 		}
 		archive := strings.TrimSuffix(file, ".tar") + "-linux-" + m.Platform.Architecture + ".tar"
-		if err := tarball.WriteToFile(archive, tag, one); err != nil {
+		named := map[name.Tag]v1.Image{}
+		for _, tag := range tags {
+			named[tag] = one
+		}
+		if err := tarball.MultiWriteToFile(archive, named); err != nil {
 			return err
 		}
 	}

@@ -1,5 +1,5 @@
 // Command image packs a program, such as minato-agent, as a container image, without Docker. The image has one file for
-// each processor architecture, and nothing else. See `make image`. With -cluster, it packs the image of `minato up`.
+// each architecture, and perhaps licences. See `make image`. With -cluster, it packs the image of `minato up`.
 package main
 
 import (
@@ -29,9 +29,11 @@ func main() {
 	push := flag.Bool("push", false, "also send the image to the registry in its name, with the logins of `docker login`")
 	user := flag.String("user", "", "user `ID` that runs the program (default: root)")
 	cluster := flag.Bool("cluster", false, "pack minato on the base.tar beside it, as FILE-linux-ARCH.tar")
+	alias := flag.String("alias", "", "a second `NAME` that the image has in the file")
+	licenses := flag.String("licenses", "", "`DIRECTORY` to add as /"+licensesPath)
 	flag.Usage = func() {
 		fmt.Fprintln(flag.CommandLine.Output(),
-			"usage: image [-push] [-user ID|-cluster] NAME FILE.tar ARCHITECTURE=PROGRAM...")
+			"usage: image [FLAGS] NAME FILE.tar ARCHITECTURE=PROGRAM...")
 		flag.PrintDefaults()
 	}
 	flag.Parse()
@@ -41,19 +43,27 @@ func main() {
 	}
 	k := alone(*user)
 	if *cluster {
-		k = kind{packCluster, types.DockerManifestList, writeForDocker}
+		k = ofCluster
 	}
-	if err := run(flag.Arg(0), flag.Arg(1), flag.Args()[2:], k, *push); err != nil {
+	opts := options{push: *push, alias: *alias, licensesDir: *licenses}
+	if err := run(flag.Arg(0), flag.Arg(1), flag.Args()[2:], k, opts); err != nil {
 		fmt.Fprintln(os.Stderr, "image:", err)
 		os.Exit(1)
 	}
+}
+
+// options are the flags that apply to every kind of image.
+type options struct {
+	push        bool
+	alias       string
+	licensesDir string
 }
 
 // kind says how an image is made and stored.
 type kind struct {
 	pack  func(arch, program string) (v1.Image, error)
 	index types.MediaType
-	write func(tag name.Tag, all v1.ImageIndex, file string) error
+	write func(tags []name.Tag, all v1.ImageIndex, file string) error
 }
 
 // alone is the kind of image whose only file is a program.
@@ -62,25 +72,38 @@ func alone(user string) kind {
 		types.OCIImageIndex, write}
 }
 
-func run(image, file string, programs []string, k kind, push bool) error {
+func run(image, file string, programs []string, k kind, opts options) error {
 	tag, err := name.NewTag(image)
 	if err != nil {
 		return fmt.Errorf("read the name of the image: %w", err)
 	}
+
+	tags := []name.Tag{tag}
+	if opts.alias != "" && opts.alias != image {
+		alias, err := name.NewTag(opts.alias)
+		if err != nil {
+			return fmt.Errorf("read the alias of the image: %w", err)
+		}
+		tags = append(tags, alias)
+	}
+
 	all := mutate.IndexMediaType(empty.Index, k.index)
 	for _, p := range programs {
 		arch, program, _ := strings.Cut(p, "=")
 		one, err := k.pack(arch, program)
+		if err == nil && opts.licensesDir != "" {
+			one, err = addLicenses(one, opts.licensesDir)
+		}
 		if err != nil {
 			return fmt.Errorf("pack %s: %w", p, err)
 		}
 		all = mutate.AppendManifests(all, mutate.IndexAddendum{Add: one,
 			Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}}})
 	}
-	if err := k.write(tag, all, file); err != nil {
+	if err := k.write(tags, all, file); err != nil {
 		return fmt.Errorf("write %s: %w", file, err)
 	}
-	if push {
+	if opts.push {
 		if err := remote.WriteIndex(tag, all, remote.WithAuthFromKeychain(authn.DefaultKeychain)); err != nil {
 			return fmt.Errorf("send the image to its registry: %w", err)
 		}
@@ -112,6 +135,27 @@ func programLayer(program, path string, media types.MediaType) (v1.Layer, error)
 	return layerOf(files.Bytes(), media)
 }
 
+const licensesPath = "usr/share/doc/minato/licenses/"
+
+// addLicenses adds a layer with the files of a directory, at the same place as in the Debian package.
+func addLicenses(image v1.Image, dir string) (v1.Image, error) {
+	var files bytes.Buffer
+	archive := tar.NewWriter(&files)
+	if err := errors.Join(addFiles(archive, dir, licensesPath), archive.Close()); err != nil {
+		return nil, err
+	}
+
+	manifest, err := image.Manifest()
+	if err != nil {
+		return nil, err
+	}
+	layer, err := layerOf(files.Bytes(), manifest.Layers[0].MediaType) // Docker's or OCI's
+	if err != nil {
+		return nil, err
+	}
+	return mutate.AppendLayers(image, layer)
+}
+
 func layerOf(archive []byte, media types.MediaType) (v1.Layer, error) {
 	return tarball.LayerFromOpener(func() (io.ReadCloser, error) {
 		return io.NopCloser(bytes.NewReader(archive)), nil
@@ -134,7 +178,7 @@ func assemble(base v1.Image, arch string, c v1.Config, layers ...v1.Layer) (v1.I
 
 // write writes an OCI layout as a tar archive. containerd takes the name from the first annotation, other programs from
 // the second.
-func write(tag name.Tag, all v1.ImageIndex, file string) error {
+func write(tags []name.Tag, all v1.ImageIndex, file string) error {
 	dir, err := os.MkdirTemp(filepath.Dir(file), "image-")
 	if err != nil {
 		return err
@@ -144,20 +188,23 @@ func write(tag name.Tag, all v1.ImageIndex, file string) error {
 	if err != nil {
 		return err
 	}
-	if err := folder.AppendIndex(all, layout.WithAnnotations(map[string]string{
-		"io.containerd.image.name": tag.Name(), "org.opencontainers.image.ref.name": tag.TagStr()})); err != nil {
-		return err
+	for _, tag := range tags {
+		names := map[string]string{"io.containerd.image.name": tag.Name(), "org.opencontainers.image.ref.name": tag.TagStr()}
+		if err := folder.AppendIndex(all, layout.WithAnnotations(names)); err != nil {
+			return err
+		}
 	}
 	out, err := os.Create(file)
 	if err != nil {
 		return err
 	}
 	archive := tar.NewWriter(out)
-	return errors.Join(addFiles(archive, dir), archive.Close(), out.Close())
+	return errors.Join(addFiles(archive, dir, ""), archive.Close(), out.Close())
 }
 
-// addFiles leaves out times and owners, so that the same image gives the same archive.
-func addFiles(archive *tar.Writer, dir string) error {
+// addFiles adds the files of a directory below prefix. It leaves out times and owners, so that the same image gives the
+// same archive.
+func addFiles(archive *tar.Writer, dir, prefix string) error {
 	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
@@ -170,7 +217,7 @@ func addFiles(archive *tar.Writer, dir string) error {
 		if err != nil {
 			return err
 		}
-		return addFile(archive, filepath.ToSlash(rel), 0o644, content)
+		return addFile(archive, prefix+filepath.ToSlash(rel), 0o644, content)
 	})
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"archive/tar"
+	"bytes"
 	"io"
 	"log"
 	"net/http/httptest"
@@ -9,12 +10,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
 )
 
 func TestEachArchitectureGetsItsProgram(t *testing.T) {
@@ -33,7 +36,7 @@ func TestEachArchitectureGetsItsProgram(t *testing.T) {
 		programs = append(programs, arch+"="+file)
 	}
 	image := strings.TrimPrefix(server.URL, "http://") + "/agent:1"
-	if err := run(image, filepath.Join(dir, "image.tar"), programs, alone(""), true); err != nil {
+	if err := run(image, filepath.Join(dir, "image.tar"), programs, alone(""), options{push: true}); err != nil {
 		t.Fatal(err)
 	}
 	tag, err := name.NewTag(image)
@@ -63,7 +66,7 @@ func TestTheArchiveHasNoTimesAndOwners(t *testing.T) {
 	if err := os.WriteFile(program, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := run("agent:1", file, []string{"amd64=" + program}, alone(""), false); err != nil {
+	if err := run("agent:1", file, []string{"amd64=" + program}, alone(""), options{}); err != nil {
 		t.Fatal(err)
 	}
 	archive, err := os.Open(file)
@@ -87,5 +90,35 @@ func TestTheArchiveHasNoTimesAndOwners(t *testing.T) {
 	}
 	if !names["index.json"] || !names["oci-layout"] {
 		t.Errorf("the archive has only %v", names)
+	}
+}
+
+func TestAReleasesImageHasItsLicensesAndBothNames(t *testing.T) {
+	dir := t.TempDir()
+	err := os.CopyFS(dir, fstest.MapFS{"minato": {}, "base.tar": {Data: make([]byte, 1024)},
+		"licenses/example.com/library/NOTICE": {}})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	opts := options{alias: "localhost/minato:latest", licensesDir: dir + "/licenses"}
+	if err := run("localhost/minato:1", dir+"/image.tar", []string{"amd64=" + dir + "/minato"}, ofCluster, opts); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, text := range []string{"localhost/minato:1", opts.alias} {
+		tag, err := name.NewTag(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		image, err := tarball.ImageFromPath(dir+"/image-linux-amd64.tar", &tag)
+		if err != nil {
+			t.Fatalf("%s: %v", tag, err)
+		}
+
+		files, err := io.ReadAll(mutate.Extract(image))
+		if err != nil || !bytes.Contains(files, []byte(licensesPath+"example.com/library/NOTICE")) {
+			t.Errorf("%s lacks the notice: %v", tag, err)
+		}
 	}
 }

@@ -24,6 +24,7 @@ contents:
   - {src: clusters, dst: /usr/libexec/minato/clusters, file_info: {mode: 0755}}
   - {src: minato.service, dst: /usr/lib/systemd/system/minato.service, file_info: {mode: 0644}}
   - {src: ../../LICENSE, dst: /usr/share/doc/minato/copyright, file_info: {mode: 0644}}
+  - {src: "${LICENSES}", dst: /usr/share/doc/minato/licenses, type: tree, expand: true}
 scripts:
   postinstall: reload
   preremove: prerm

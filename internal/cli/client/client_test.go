@@ -64,10 +64,10 @@ func TestAPluginOfKubectlExplainsTheClusterOfItsContext(t *testing.T) {
 func TestBothProgramsPrintTheirVersionForTheFlagAndTheCommand(t *testing.T) {
 	for _, word := range []string{"--version", "version"} {
 		out, err := executeRoot(newPluginRoot(), word)
-		if want := "kubectl-minato 0.1.0-dev (" + runtime.Version() + ")\n"; err != nil || out != want {
+		if want := "kubectl-minato 0.7.0+dev (" + runtime.Version() + ")\n"; err != nil || out != want {
 			t.Errorf("kubectl-minato %s: %q, %v; want %q", word, out, err, want)
 		}
-		if out, err := execute(word); err != nil || !strings.HasPrefix(out, "minato 0.1.0-dev (Kubernetes v1.") {
+		if out, err := execute(word); err != nil || !strings.HasPrefix(out, "minato 0.7.0+dev (Kubernetes v1.") {
 			t.Errorf("minato %s: %q, %v", word, out, err)
 		}
 	}
