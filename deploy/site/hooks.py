@@ -10,6 +10,7 @@ import re
 from pathlib import Path
 from urllib.parse import unquote
 
+from mkdocs.contrib import search
 from mkdocs.structure.files import File, Files
 
 INDEX = "docs/README.md"
@@ -54,7 +55,8 @@ def on_files(files, config):
             linked = linked_paths(path, (root / path).read_text("utf-8"))
             paths += [p for p in linked if p not in paths and (root / p).is_file()]
     theme = [f for f in files if not Path(f.abs_src_path).is_relative_to(config["docs_dir"])]
-    return Files([site_file(root, path, config) for path in paths] + theme)
+    lunr = File("lunr.js", str(Path(search.__file__).parent / "templates/search"), config["site_dir"], False)
+    return Files([site_file(root, path, config) for path in paths] + theme + [lunr])
 
 
 def on_env(env, config, files):

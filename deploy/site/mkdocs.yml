@@ -1,5 +1,5 @@
 # The manual as a static site: `make docs`. It loads nothing from other hosts, so it has no web fonts.
-site_name: minato
+site_name: !ENV [MINATO_SITE_NAME, minato] # the Makefile adds the version
 docs_dir: ../../docs
 site_dir: ../../bin/site
 use_directory_urls: false # the pages also open as files; only the search needs a web server
@@ -20,10 +20,7 @@ theme:
     - media: "(prefers-color-scheme: dark)"
       scheme: slate
       toggle: {icon: material/weather-sunny, name: Switch to light mode}
-plugins:
-  - search:
-      # Split at punctuation but not at hyphens, so that "proxy-body-size" finds exactly that annotation.
-      separator: '[\s,.:;!?=/()\[\]{}"+^~<>]+'
+plugins: [search] # it writes the index, and theme/search.js ranks
 markdown_extensions:
   - pymdownx.highlight
   - pymdownx.superfences

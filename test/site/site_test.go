@@ -55,6 +55,21 @@ func TestABrokenLinkFailsTheBuild(t *testing.T) {
 	}
 }
 
+func TestTheSiteHasTheColorsOfTheDashboard(t *testing.T) {
+	site, errSite := os.ReadFile("../../deploy/site/theme/site.css")
+	dashboard, errDashboard := os.ReadFile("../../internal/inspect/dashboard/page/style.css")
+	colors := regexp.MustCompile(`(#\w+); /\* (--\w+) \*/`).FindAllStringSubmatch(string(site), -1)
+	if errSite != nil || errDashboard != nil || len(colors) == 0 {
+		t.Fatalf("found no colors: %v, %v", errSite, errDashboard)
+	}
+
+	for _, color := range colors {
+		if definition := color[2] + ": " + color[1]; !strings.Contains(string(dashboard), definition) {
+			t.Errorf("the dashboard has no %q", definition)
+		}
+	}
+}
+
 var (
 	foreign = regexp.MustCompile(`<(?:link|script|img|iframe)[^>]* (?:href|src)="(?:\w+:)?//[^"]*`)
 	diagram = regexp.MustCompile(`<img[^>]* src="[^"]*\.svg"`)
@@ -100,14 +115,19 @@ func TestTheSite(t *testing.T) {
 	t.Run("the search finds the terms of operators among its first three pages", func(t *testing.T) {
 		open(t, "/")
 		for query, page := range map[string]string{
-			"SNAT":                    "concepts/traffic-policies.html",
-			"mTLS":                    "guides/https.html",
-			"leader election":         "operate/production.html",
-			"high availability":       "operate/production.html",
-			"RBAC":                    "operate/security.html",
-			"minato.io/shares":        "reference/annotations.html",
-			"error: ImagePullBackOff": "operate/troubleshooting.html",
-			"proxy-body-size":         "reference/ingress/annotations.html",
+			"SNAT":                                "concepts/traffic-policies.html",
+			"mTLS":                                "guides/https.html",
+			"leader election":                     "operate/production.html",
+			"high availability":                   "operate/production.html",
+			"RBAC":                                "operate/security.html",
+			"minato.io/shares":                    "reference/annotations.html",
+			"error: ImagePullBackOff":             "operate/troubleshooting.html",
+			"mounting host directories into pods": "guides/volumes.html",
+			"pinging":                             "guides/loadbalancer.html",
+			"why is SessionAffinity not working?": "concepts/traffic-policies.html",
+			"resolv.conf":                         "concepts/dns.html",
+			"keepaliv":                            "guides/control-plane.html", // not typed to its end
+			"proxy-body-size":                     "reference/ingress/annotations.html",
 		} {
 			browser.Eval(t, `document.forms.search.reset(); document.forms.search.query.focus()`)
 			browser.Key(t, "End") // the theme searches when a key is released
