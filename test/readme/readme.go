@@ -22,7 +22,7 @@ var (
 	lineComment = regexp.MustCompile(`(?m) +# .*$`)
 	changes     = regexp.MustCompile(`\bk (create|expose|delete|scale) `)
 	// addresses, counters, generated names, and what kubectl prints only on a slow machine
-	varies  = regexp.MustCompile(`\bnginx-[a-z0-9-]+|[0-9.]*[0-9]`)
+	varies  = regexp.MustCompile(`\bnginx-[a-z0-9-]+|[0-9.]*[0-9] *`) // getent pads an address
 	waiting = regexp.MustCompile(`(?m)^Waiting for .*\n`)
 )
 
@@ -129,7 +129,8 @@ func follow(t *testing.T, patience time.Duration, run func(line string) world.Re
 			return err
 		})
 	}
-	commands := strings.Split(strings.TrimSpace(Code(t, "README.md")["sh"]), "\n")
+	script := strings.ReplaceAll(Code(t, "README.md")["sh"], "\\\n  ", "") // joins continued lines
+	commands := strings.Split(strings.TrimSpace(script), "\n")
 	if len(commands) != len(seeIt) {
 		t.Errorf(`"See it" has %d commands, want %d`, len(commands), len(seeIt))
 	}

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -37,6 +38,23 @@ func TestBothREADMEsHaveTheSameOutlineLinksAndDecimals(t *testing.T) {
 		}
 		if diff := cmp.Diff(count("README.md"), count("README.ja.md")); diff != "" {
 			t.Errorf("-English +Japanese:\n%s", diff)
+		}
+	}
+}
+
+// GitHub shows about 95 columns of a code block beside a repository's sidebar.
+func TestNoCodeBlockScrollsSideways(t *testing.T) {
+	for _, file := range []string{"README.md", "README.ja.md"} {
+		for _, block := range codeBlock.FindAllStringSubmatch(read(t, file), -1) {
+			for line := range strings.SplitSeq(block[2], "\n") {
+				columns := 0
+				for _, r := range line {
+					columns += min(utf8.RuneLen(r), 2) // Japanese characters are twice as wide
+				}
+				if columns > 92 {
+					t.Errorf("%s has a line of %d columns: %s", file, columns, line)
+				}
+			}
 		}
 	}
 }

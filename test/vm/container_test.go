@@ -53,7 +53,7 @@ func TestContainer(t *testing.T) {
 
 // bootDesktop starts a machine on which the command docker runs engine.
 func bootDesktop(t *testing.T, s guest.System, engine string) machine {
-	files := s.Images(t, "busybox", "nginx", "thr3a/debugger")
+	files := s.Images(t, "busybox", "nginx")
 	files["image"] = released(t, "minato-image-linux-amd64.tar")
 	files["minato"] = released(t, "minato-linux-amd64")
 	files["client.tar.gz"] = released(t, "kubectl-minato-linux-amd64.tar.gz")
@@ -82,7 +82,7 @@ func loadContainer(t *testing.T, m machine) {
 func (c container) start(t *testing.T, m machine) {
 	c.run(t, m)
 	m.Run(t, `mkdir .kube; minato kubeconfig >.kube/config
-		for image in /mnt/{nginx,debugger}.tar; do docker exec -i minato minato image load - <$image; done
+		docker exec -i minato minato image load - </mnt/nginx.tar
 		docker load -i /mnt/busybox.tar; docker tag busybox docker.io/library/busybox
 		docker save docker.io/library/busybox | docker exec -i minato minato image load -`)
 }

@@ -12,7 +12,7 @@ import (
 )
 
 func TestREADME(t *testing.T) {
-	onEach(t, all, []string{"nginx", "thr3a/debugger"}, step{"commands", func(t *testing.T, m machine) {
+	onEach(t, all, []string{"nginx"}, step{"commands", func(t *testing.T, m machine) {
 		m.Run(t, "mkdir bin; ln -s /usr/bin/minato bin; sudo bin/minato up --detach", "ready in")
 		m.Run(t, loadImages)
 		readme.Follow(t, guest.Patience, func(line string) world.Result {

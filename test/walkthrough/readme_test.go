@@ -18,7 +18,7 @@ import (
 func TestREADME(t *testing.T) {
 	t.Parallel()
 	testenv.RequireBinary(t, "script") // for output as on a terminal
-	w := world.Start(t, world.Config{Images: []string{"nginx", "thr3a/debugger"}, IPv4: "the README shows IPv4"})
+	w := world.Start(t, world.Config{Images: []string{"nginx"}, IPv4: "the README shows IPv4"})
 	run := checkout(t, w)
 	readme.Follow(t, podTime, run)
 	wantText(t, w.Kubectl(t, "get", "node", "node1", "-o", "jsonpath={.spec.podCIDRs}"), "10.244.", "fd00:")

@@ -65,13 +65,14 @@ var (
 		Dirs:     skeleton,
 		Busybox:  "usr/bin/busybox",
 	}
-	pause = layer{Name: "pause", Packages: []string{"catatonit"}, Dirs: skeleton}
-	libc  = layer{Name: "libc", Packages: []string{"libc-bin", "musl", "musl-dev", "tcc"}}
-	curl  = layer{Name: "curl", Packages: []string{"curl"}}
-	icu   = layer{Name: "icu", Packages: []string{"libxml2"}} // the largest library of dig and of PHP
-	dig   = layer{Name: "dig", Packages: []string{"bind9-dnsutils"}}
-	redis = layer{Name: "redis", Packages: []string{"redis-server"}, Dirs: map[string]int64{"data": 0o755}}
-	nginx = layer{
+	pause  = layer{Name: "pause", Packages: []string{"catatonit"}, Dirs: skeleton}
+	libc   = layer{Name: "libc", Packages: []string{"libc-bin", "musl", "musl-dev", "tcc"}}
+	curl   = layer{Name: "curl", Packages: []string{"curl"}}
+	getent = layer{Name: "getent", Packages: []string{"libc-bin"}}
+	icu    = layer{Name: "icu", Packages: []string{"libxml2"}} // the largest library of dig and of PHP
+	dig    = layer{Name: "dig", Packages: []string{"bind9-dnsutils"}}
+	redis  = layer{Name: "redis", Packages: []string{"redis-server"}, Dirs: map[string]int64{"data": 0o755}}
+	nginx  = layer{
 		Name:     "nginx",
 		Packages: []string{"nginx"},
 		Links:    map[string]string{"var/log/nginx/access.log": "/dev/stdout", "var/log/nginx/error.log": "/dev/stderr"},
@@ -139,7 +140,7 @@ func recipes() []recipe {
 	}
 	shell := func(program string) v1.Config { return v1.Config{Env: []string{path}, Cmd: []string{program}} }
 	return []recipe{
-		{"nginx", []layer{base, nginx}, web},
+		{"nginx", []layer{base, curl, getent, nginx}, web}, // the official image has both tools
 		{"nginx:1.12", []layer{base, nginx}, web},
 		{"redis:3.2", []layer{base, curl, redis}, store},
 		{"alpine", []layer{busybox}, shell("/bin/sh")},

@@ -29,7 +29,7 @@ import (
 
 // uses says of every image what the walkthroughs run in it.
 var uses = map[string][][]string{
-	"nginx": {{"nginx", "-t"}, {"hostname"}, {"echo", "x"},
+	"nginx": {{"nginx", "-t"}, {"hostname"}, {"echo", "x"}, {"curl", "--version"}, {"getent", "passwd", "root"},
 		{"cp", "/etc/passwd", "/usr/share/nginx/html/index.html"}, {"/bin/bash", "-c", "exit"}, {"sh", "-c", "exit"}},
 	"nginx:1.12":                      {{"nginx", "-t"}, {"hostname"}, {"cat", "/usr/share/nginx/html/index.html"}},
 	"registry.k8s.io/nginx-slim:0.24": {{"nginx", "-t"}, {"sh", "-c", "hostname"}, {"curl", "--version"}},
@@ -60,6 +60,7 @@ var uses = map[string][][]string{
 var lookups = map[string][]string{
 	"alpine":         {"nslookup web", "wget -q -O - web"},
 	"busybox":        {"nslookup web", "wget -q -O - web"},
+	"nginx":          {"getent hosts web", "curl -s web"},
 	"redis:3.2":      {"curl -s web"},
 	"centos:7":       {"dig web +search"},
 	"thr3a/debugger": {"nslookup web", "dig web +search", "curl -s web"},
