@@ -31,6 +31,7 @@ func newTrial(t *testing.T) *trial {
 	t.Setenv("RUN", "must not reach make")
 	tr := &trial{dir: t.TempDir(), now: "v1"}
 	tr.runner = runner{make: filepath.Join(tr.dir, "make"), logs: tr.dir, out: io.Discard, known: results{},
+		release: "1.0.0",
 		version: func() (string, error) { return tr.now, nil }, save: func() error { return nil }}
 	if err := os.WriteFile(tr.make, []byte(fakeMake), 0o755); err != nil {
 		t.Fatal(err)
@@ -71,13 +72,25 @@ func TestARunIsResumedAndAFailureStaysUntilItsPartPasses(t *testing.T) {
 
 func TestTheReleaseIsMadeOnceAndOfThePresentVersion(t *testing.T) {
 	tr, s := newTrial(t), suite{"s", released(targets("a", "b"))}
-	tr.expect(t, s, "release.fails", "release VERSION=v1, release VERSION=v1", "**failed: a (TestA), b (TestA)**")
-	tr.expect(t, s, "nothing", "release VERSION=v1, a RELEASE=bin/release, b RELEASE=bin/release",
+	tr.expect(t, s, "release.fails", "release, release", "**failed: a (TestA), b (TestA)**")
+	tr.expect(t, s, "nothing", "release, a RELEASE=bin/release, b RELEASE=bin/release",
 		"passed; 3 tests skipped")
 }
 
 func TestAReportNamesTheVersionOfTheResult(t *testing.T) {
-	newTrial(t).expect(t, suite{"s", reporting(targets("a"))}, "nothing", "a VERSION=v1", "passed; 1 test skipped")
+	newTrial(t).expect(t, suite{"s", reporting(targets("a"))}, "nothing", "a VERSION=1.0.0", "passed; 1 test skipped")
+}
+
+func TestARowCountsThePartsOfEachRelease(t *testing.T) {
+	known := results{"a": {Release: "0.7.0"}, "b": {Release: "after 0.5"}, "c": {Release: "0.7.0"}}
+	for want, parts := range map[string][]part{
+		"0.7.0":                    targets("a", "c", "never run"),
+		"0.7.0 (2), after 0.5 (1)": targets("a", "b", "c"),
+	} {
+		if got := (suite{"s", parts}).releases(known); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
 }
 
 func TestAPartThatIsDisturbedKeepsItsLastResult(t *testing.T) {

@@ -15,7 +15,10 @@ import (
 	"os/signal"
 	"regexp"
 	"slices"
+	"strings"
 	"syscall"
+
+	buildversion "minato/internal/sys/version"
 )
 
 const (
@@ -56,7 +59,8 @@ func run(ctx context.Context, only string, list bool) error {
 	if err != nil {
 		return err
 	}
-	r := runner{make: "make", logs: logFolder, out: os.Stdout, version: version, known: known,
+	release, _, _ := strings.Cut(buildversion.Release, "+")
+	r := runner{make: "make", logs: logFolder, out: os.Stdout, version: version, release: release, known: known,
 		save: func() error { return save(resultsFile, pageFile, all, known) }}
 	if list {
 		return errors.Join(r.list(chosen), r.save())

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"regexp"
 	"slices"
@@ -16,7 +17,8 @@ import (
 
 // result is what the last whole run of a part has shown.
 type result struct {
-	Version string   `json:"version"`
+	Version string   `json:"version"` // the commit
+	Release string   `json:"release"` // such as "0.7.0", or "after 0.6" for a commit between two releases
 	Passed  bool     `json:"passed"`
 	Minutes int      `json:"minutes"`
 	Failed  []string `json:"failed,omitempty"`  // the names of tests
@@ -61,7 +63,7 @@ func save(file, pageFile string, all []suite, known results) error {
 	return errors.Join(os.WriteFile(file, append(text, '\n'), 0o644), os.WriteFile(pageFile, []byte(renewed), 0o644))
 }
 
-const head = "| Suite | `make` | Result |\n|---|---|---|\n"
+const head = "| Suite | `make` | Last ran with | Result |\n|---|---|---|---|\n"
 
 var table = regexp.MustCompile(regexp.QuoteMeta(head) + `(\|.*\n)*`)
 
@@ -113,6 +115,24 @@ func (s suite) row(known results) string {
 	if skipped > 0 {
 		says = append(says, plural.Count(skipped, "test")+" skipped")
 	}
-	return fmt.Sprintf("| %s | %s | %s |\n", s.title, strings.Join(slices.Compact(targets), ", "),
-		strings.Join(says, "; "))
+	return fmt.Sprintf("| %s | %s | %s | %s |\n", s.title, strings.Join(slices.Compact(targets), ", "),
+		s.releases(known), strings.Join(says, "; "))
+}
+
+// releases names the releases with which the parts last ran. If there are several, it counts the parts of each.
+func (s suite) releases(known results) string {
+	counts := map[string]int{}
+	for _, p := range s.parts {
+		if r, ran := known[p.name]; ran {
+			counts[r.Release]++
+		}
+	}
+
+	names := slices.Sorted(maps.Keys(counts))
+	if len(names) > 1 {
+		for i, name := range names {
+			names[i] = fmt.Sprintf("%s (%d)", name, counts[name])
+		}
+	}
+	return strings.Join(names, ", ")
 }

@@ -24,6 +24,7 @@ type runner struct {
 	logs    string // the folder with the output of each part
 	out     io.Writer
 	version func() (string, error)
+	release string // the version that `make release` gives
 	known   results
 	save    func() error
 }
@@ -58,11 +59,11 @@ func (r runner) run(ctx context.Context, all []part) error {
 	for i, p := range open {
 		fmt.Fprintf(r.out, "== %s (%d of %d; the output is in %s)\n", p.name, i+1, len(open), r.log(p))
 		if p.report {
-			p.args = append(slices.Clone(p.args), "VERSION="+version)
+			p.args = append(slices.Clone(p.args), "VERSION="+r.release)
 		}
 		calls := [][]string{p.args}
 		if p.release && !released { // bin/release may be of another version
-			calls = [][]string{{"release", "VERSION=" + version}, p.args}
+			calls = [][]string{{"release"}, p.args}
 		}
 		result, done, err := r.call(ctx, p, calls)
 		if now, changed := r.version(); err == nil && now != version {
@@ -72,7 +73,7 @@ func (r runner) run(ctx context.Context, all []part) error {
 			return err
 		}
 		released = released || p.release && done > 0
-		result.Version = version
+		result.Version, result.Release = version, r.release
 		r.known[p.name] = result
 		if fmt.Fprintln(r.out, result); !result.Passed {
 			failed = append(failed, p.name)

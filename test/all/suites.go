@@ -23,7 +23,7 @@ type part struct {
 	name    string
 	args    []string
 	release bool // it tests the files of `make release`
-	report  bool // it writes the version into a report; git would call it dirty because of earlier results
+	report  bool // it writes the version of the tested release into a report
 }
 
 // suites returns the suites of a checkout. It reads the names of tests from their files, so that none is forgotten.
@@ -35,22 +35,34 @@ func suites(top string) ([]suite, error) {
 		return strings.HasSuffix(name, "PreviousRelease")
 	})
 	fuzzers, errFuzzers := functions(top, "Fuzz", ".*")
-	updates := []string{"TestUpdate", "TestWeek", "TestControlPlanes"} // they start from earlier releases
-	kubeadm = slices.DeleteFunc(kubeadm, func(name string) bool {      // the first two have targets of their own
-		return name == "TestConformance" || name == "TestGatewayConformance" || name == "TestTable" ||
-			slices.Contains(updates, name)
+	kubeadm = slices.DeleteFunc(kubeadm, func(name string) bool { // the first two have targets of their own
+		return name == "TestConformance" || name == "TestGatewayConformance" || name == "TestTable"
 	})
 	settings, errSettings := find(top, `^\t\{name: "([^"]+)`, `test/cluster/settings_test\.go`)
 	for _, name := range settings { // together, they take more than an hour
 		kubeadm = append(kubeadm, "TestTable/"+name)
 	}
+
+	// take removes tests from kubeadm, so that they can form a suite of their own.
+	take := func(names ...string) []part {
+		kubeadm = slices.DeleteFunc(kubeadm, func(name string) bool { return slices.Contains(names, name) })
+		return released(tests("test-cluster", names))
+	}
+	operation := take("TestFiveCommands", "TestWeek")
+	migrations := take("TestMetalLB", "TestCoreDNSChart", "TestTakeOver", "TestUpdate")
+	profiles := take("TestTalos", "TestK3s", "TestNewK3s", "TestCilium")
+
 	return []suite{
 		{"all walkthroughs: with IPv4, both IP families and IPv6",
 			targets("test-walkthrough", "test-walkthrough-dual", "test-walkthrough-ipv6")},
 		{"kube-proxy's tests, CoreDNS's answers and h2spec", targets("oracle", "oracle-dns", "oracle-http2")},
-		{"clusters of kubeadm", append(tests("test-cluster", kubeadm), released(tests("test-cluster", updates))...)},
-		{"Kubernetes' conformance specs", each("conformance", "TARGET", "up", "agent")},
-		{"the Gateway API's conformance suite", reporting(each("conformance-gateway", "TARGET", "up", "agent"))},
+		{"the chart's installation and operation on kubeadm 1.34", operation},
+		{"the same on kubeadm 1.37", withNewestKubernetes(operation)},
+		{"migrations on kubeadm", migrations},
+		{"imitations of Talos, k3s and Cilium", profiles},
+		{"other scenarios on kubeadm", released(tests("test-cluster", kubeadm))},
+		{"Kubernetes' conformance specs", released(each("conformance", "TARGET", "up", "agent"))},
+		{"the Gateway API's conformance suite", released(reporting(each("conformance-gateway", "TARGET", "up", "agent")))},
 		{"upgrades from the releases, and back",
 			released(each("test-upgrade", "FROM", "b443db9", "8b0c187", "367e34e2", "cd7b7bf5", "9c6bd552", "c9e19091"))},
 		{"the package, a clone and krew", released(targets("test-packages"))},
@@ -106,6 +118,15 @@ func released(all []part) []part {
 		all[i].args, all[i].release = append(all[i].args, "RELEASE=bin/release"), true
 	}
 	return all
+}
+
+func withNewestKubernetes(all []part) (newest []part) {
+	for _, p := range all {
+		p.name += " newest"
+		p.args = append(slices.Clone(p.args), "KUBERNETES=newest")
+		newest = append(newest, p)
+	}
+	return newest
 }
 
 func reporting(all []part) []part {

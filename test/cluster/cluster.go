@@ -47,8 +47,9 @@ func NewWith(t testing.TB, layout Layout, images ...string) *Cluster {
 	t.Helper()
 	testenv.RequirePrivileges(t)
 	expectPackages(t)
-	layout.Version = cmp.Or(layout.Version, kubernetesVersion)
-	c := &Cluster{layout: layout, client: fromConda(t, "kubectl", layout.Version), name: fmt.Sprint(prefix, os.Getpid())}
+	layout.Version = cmp.Or(layout.Version, defaultVersion())
+	c := &Cluster{layout: layout, name: fmt.Sprint(prefix, os.Getpid())}
+	c.client = c.program(t, "kubectl")
 	c.bin = build(t, "build", "tool")
 	buildPrograms(t)
 	sweep(t)

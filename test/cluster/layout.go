@@ -25,7 +25,7 @@ type Layout struct {
 	Routed    bool   // pods reach other nodes without VXLAN, as with flannel's host-gw
 	OwnIPAM   bool   // as with Calico, each pod has a routed link, and an address outside its Node's podCIDR
 
-	Version  string // of Kubernetes; empty: kubernetesVersion
+	Version  string // of Kubernetes; empty: defaultVersion
 	Flannel  bool   // the real one, only with IPv4. Without Addons, the test installs a proxy and calls StartFlannel
 	Endpoint string // with Compact, all nodes are control planes, and keepalived gives them this address
 }

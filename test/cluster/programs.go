@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"testing"
@@ -15,6 +16,17 @@ import (
 
 // The versions of Kubernetes from conda-forge: the usual one, and the oldest that is tested.
 const kubernetesVersion, oldestVersion = "1.34.3", "1.31.4"
+
+// newest stands for the version of Kubernetes in minato's go.mod, which is built from that module.
+const newest = "newest"
+
+// defaultVersion returns the version of Kubernetes for layouts that name none.
+func defaultVersion() string {
+	if os.Getenv("KUBERNETES") == newest {
+		return newest
+	}
+	return kubernetesVersion
+}
 
 // cacheDir returns the folder for the programs of clusters, with a slash at its end.
 func cacheDir(t testing.TB) string {
@@ -77,20 +89,56 @@ func fromConda(t testing.TB, name, version string) string {
 // program returns the path of a program.
 func (c *Cluster) program(t testing.TB, name string) string {
 	t.Helper()
-	if strings.HasPrefix(name, "kube") || strings.HasPrefix(name, "helm") {
+	isKubernetes, isHelm := strings.HasPrefix(name, "kube"), strings.HasPrefix(name, "helm")
+	switch {
+	case isKubernetes && c.layout.Version == newest:
+		return fromModule(t, name)
+	case isHelm && c.layout.Version == newest:
+		return fromConda(t, name, kubernetesVersion)
+	case isKubernetes || isHelm:
 		return fromConda(t, name, c.layout.Version)
 	}
 	return c.bin + name
+}
+
+// fromModule returns the path of a program of Kubernetes, which it builds at the first need.
+func fromModule(t testing.TB, name string) string {
+	t.Helper()
+	dir := cacheDir(t) + "kubernetes-" + upstream(t, "Version") + "/"
+	if _, err := os.Stat(dir + name); err == nil {
+		return dir + name
+	}
+
+	// The programs need more modules than the tests, so Go completes a copy of go.mod. Kubernetes requires its own
+	// modules at v0.0.0, which does not exist.
+	staging := "v0" + strings.TrimPrefix(upstream(t, "Version"), "v1")
+	text := readFile(t, "go.mod")
+	for _, match := range stagingModule.FindAllStringSubmatch(readFile(t, upstream(t, "GoMod")), -1) {
+		text += fmt.Sprintf("replace %s v0.0.0 => %[1]s %s\n", match[1], staging)
+	}
+	writeFile(t, dir+"build.mod", text, 0o644)
+	writeFile(t, dir+"build.sum", readFile(t, "go.sum"), 0o644)
+
+	goCommand(t, "build", "-mod=mod", "-modfile="+dir+"build.mod", "-ldflags", linkerFlags(t), "-o", dir,
+		"k8s.io/kubernetes/cmd/"+name)
+	return dir + name
+}
+
+var stagingModule = regexp.MustCompile(`(?m)^\t(k8s\.io/\S+) => \./staging/`)
+
+// linkerFlags strip a program, and tell it its version of Kubernetes.
+func linkerFlags(t testing.TB) string {
+	t.Helper()
+	const set = " -X k8s.io/component-base/version.git"
+	version := upstream(t, "Version")
+	return "-s -w" + set + "Version=" + version + set + "Major=1" + set + "Minor=" + strings.Split(version, ".")[1]
 }
 
 // build builds packages into cacheDir, and returns that folder. verb is that of the go command; its flags come before
 // the packages.
 func build(t testing.TB, verb string, packages ...string) string {
 	t.Helper()
-	const set = " -X k8s.io/component-base/version.git"
-	version := upstream(t, "Version")
-	flags := "-s -w" + set + "Version=" + version + set + "Major=1" + set + "Minor=" + strings.Split(version, ".")[1]
-	goCommand(t, append([]string{verb, "-ldflags", flags, "-o", cacheDir(t)}, packages...)...)
+	goCommand(t, append([]string{verb, "-ldflags", linkerFlags(t), "-o", cacheDir(t)}, packages...)...)
 	return cacheDir(t)
 }
 
