@@ -131,8 +131,8 @@ release: | toolchain ## write programs, packages, images, chart, manifests, manu
 .PHONY: check lint vuln test ci test-all test-race test-netns test-walkthrough test-walkthrough-dual test-walkthrough-ipv6 test-container test-helm images
 
 # With RELEASE, a suite tests the binary, the chart and the image in that directory.
-.PHONY: tested
-tested: $(if $(RELEASE),,build)
+.PHONY: under-test
+under-test: $(if $(RELEASE),,build)
 	$(if $(RELEASE),install -D '$(RELEASE)/minato-linux-$(ARCH)' $(BIN))
 test-cluster conformance conformance-gateway: export MINATO_RELEASE = $(abspath $(RELEASE))
 
@@ -194,7 +194,7 @@ images: ## make the test images from Debian packages
 ##@ Test on other systems and releases
 .PHONY: test-cluster test-vm test-packages test-apps test-shop test-observers test-installs test-upgrade cross
 
-test-cluster: tested ## test minato on clusters of kubeadm (needs micromamba); RUN=regex chooses tests; HOLD=1 keeps each cluster until Ctrl+C; RELEASE=bin/release
+test-cluster: under-test ## test minato on clusters of kubeadm (needs micromamba); RUN=regex chooses tests; HOLD=1 keeps each cluster until Ctrl+C; RELEASE=bin/release
 	@scripts/setup cluster
 	@! echo TestKernelWithoutDup | grep -qE '$(RUN)' || scripts/setup vm
 	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) \
@@ -237,13 +237,13 @@ cross: $(CNI) $(CRDS) ## check that the programs build for linux/arm64; without 
 ##@ Compare with upstream
 .PHONY: conformance conformance-gateway oracle oracle-dns oracle-ingress oracle-http2
 
-conformance: tested ## run upstream's conformance specs and write docs/reference/conformance.md (40 minutes); TARGET=up or agent, FOCUS=regex, SKIP=regex
+conformance: under-test ## run upstream's conformance specs and write docs/reference/conformance.md (40 minutes); TARGET=up or agent, FOCUS=regex, SKIP=regex
 	@scripts/setup cluster
 	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 0 \
 		-run 'TestConformance/$(TARGET)' . -args -reports $(CURDIR)/bin/conformance -focus '$(FOCUS)' -skip '$(SKIP)'
 	$(if $(FOCUS),,go run ./test/conformance bin/conformance docs/reference/conformance.md $(TARGET))
 
-conformance-gateway: tested ## run the Gateway API's suite and write docs/reference/conformance-gateway.yaml; TARGET=agent, RUN=regex, FLAGS
+conformance-gateway: under-test ## run the Gateway API's suite and write docs/reference/conformance-gateway.yaml; TARGET=agent, RUN=regex, FLAGS
 	@scripts/setup cluster
 	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 0 \
 		-run 'TestGatewayConformance/$(or $(TARGET),up)' . -args -gateway-report $(CURDIR)/docs/reference/conformance-gateway.yaml \

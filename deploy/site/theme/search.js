@@ -140,13 +140,17 @@ class Search {
    */
   find(query) {
     const asked = subjects(query);
+    const last = asked.at(-1);
+    if (!last) {
+      return []; // lunr would find everything
+    }
+
     const stems = new Set(asked.map(stem));
     const results = this.index.query((q) => {
       q.term([...stems], { usePipeline: false });
 
       // The last word may be unfinished.
-      const last = asked.at(-1);
-      if (last && this.index.query((probe) => probe.term(stem(last), { usePipeline: false })).length === 0) {
+      if (this.index.query((probe) => probe.term(stem(last), { usePipeline: false })).length === 0) {
         q.term(last, { usePipeline: false, wildcard: lunr.Query.wildcard.TRAILING });
       }
     });
@@ -168,7 +172,8 @@ class Search {
       const terms = Object.fromEntries(asked.filter((word) => marked.has(stem(word))).map((word) => [word, true]));
 
       const hits = pages.get(page.location) ?? [];
-      hits.push({ location: ref, title: highlight(title, marked), text: highlight(text, marked), score, terms });
+      const teaser = highlight(text.slice(0, 400), marked); // the theme shows even less
+      hits.push({ location: ref, title: highlight(title, marked), text: teaser, score, terms });
       pages.set(page.location, hits);
     }
 
