@@ -125,7 +125,7 @@ func TestTheSite(t *testing.T) {
 			"mounting host directories into pods": "guides/volumes.html",
 			"pinging":                             "guides/loadbalancer.html",
 			"why is SessionAffinity not working?": "concepts/traffic-policies.html",
-			"resolv.conf":                         "concepts/dns.html",
+			"resolv.conf":                         "guides/dns.html",
 			"keepaliv":                            "guides/control-plane.html", // not typed to its end
 			"proxy-body-size":                     "reference/ingress/annotations.html",
 		} {
