@@ -3,8 +3,11 @@ package main
 import (
 	"archive/tar"
 	"bytes"
+	"encoding/json"
 	"errors"
+	"io"
 	"io/fs"
+	"os"
 	"path"
 	"path/filepath"
 	"strings"
@@ -92,13 +95,57 @@ func writeForDocker(tags []name.Tag, all v1.ImageIndex, file string) error {
 			return err
 		}
 		archive := strings.TrimSuffix(file, ".tar") + "-linux-" + m.Platform.Architecture + ".tar"
-		named := map[name.Tag]v1.Image{}
-		for _, tag := range tags {
-			named[tag] = one
-		}
-		if err := tarball.MultiWriteToFile(archive, named); err != nil {
+		if err := writeWithTags(archive, one, tags); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// writeWithTags writes an archive for `docker load`. Package tarball lists several tags in a random order, and the same
+// image must give the same file. So it gets one tag, and the others are added to its manifest.
+func writeWithTags(file string, image v1.Image, tags []name.Tag) error {
+	var original bytes.Buffer
+	if err := tarball.Write(tags[0], image, &original); err != nil {
+		return err
+	}
+
+	manifest, err := tarball.ComputeManifest(map[name.Reference]v1.Image{tags[0]: image})
+	if err != nil {
+		return err
+	}
+	for _, tag := range tags[1:] {
+		manifest[0].RepoTags = append(manifest[0].RepoTags, tag.String())
+	}
+
+	out, err := os.Create(file)
+	if err != nil {
+		return err
+	}
+	archive := tar.NewWriter(out)
+	return errors.Join(copyWithManifest(archive, tar.NewReader(&original), manifest), archive.Close(), out.Close())
+}
+
+// copyWithManifest copies an image's archive, and replaces its manifest.
+func copyWithManifest(to *tar.Writer, from *tar.Reader, manifest tarball.Manifest) error {
+	for {
+		header, err := from.Next()
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+
+		content, err := io.ReadAll(from)
+		if err == nil && header.Name == "manifest.json" {
+			content, err = json.Marshal(manifest)
+		}
+		if err != nil {
+			return err
+		}
+		if err := addFile(to, header.Name, header.Mode, content); err != nil {
+			return err
+		}
+	}
 }
