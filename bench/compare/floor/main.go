@@ -13,6 +13,7 @@ import (
 
 	mdns "github.com/miekg/dns"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 )
 
@@ -24,9 +25,14 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	client, err := rest.HTTPClientFor(api)
+	if err != nil {
+		log.Fatal(err)
+	}
+
 	var names sync.Map // a Service's name: its address
 	errs := make(chan error, 2)
-	go func() { errs <- follow(api.Host, &names) }()
+	go func() { errs <- follow(client, api.Host, &names) }()
 	go func() {
 		errs <- mdns.ListenAndServe(*at, "udp",
 			mdns.HandlerFunc(func(w mdns.ResponseWriter, q *mdns.Msg) {
@@ -42,9 +48,9 @@ func main() {
 }
 
 // follow keeps names at what the API says, until it fails.
-func follow(api string, names *sync.Map) error {
+func follow(client *http.Client, api string, names *sync.Map) error {
 	var list corev1.ServiceList
-	answer, err := http.Get(api + "/api/v1/services")
+	answer, err := client.Get(api + "/api/v1/services")
 	if err != nil {
 		return err
 	}
@@ -55,7 +61,7 @@ func follow(api string, names *sync.Map) error {
 	for _, s := range list.Items {
 		names.Store(s.Name, s.Spec.ClusterIP)
 	}
-	events, err := http.Get(api + "/api/v1/services?watch=true")
+	events, err := client.Get(api + "/api/v1/services?watch=true")
 	if err != nil {
 		return err
 	}
