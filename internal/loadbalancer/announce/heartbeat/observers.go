@@ -35,8 +35,8 @@ type observation struct {
 // UsesObservers reports whether this agent exchanges heartbeats only with a few others, because the cluster is large.
 func (h *Heartbeat) UsesObservers() bool { return h.needsObservers(h.cfg.Members()) }
 
-// VerdictHold returns why the cluster gets no verdicts now, and the nodes that cause it. Only a recorder knows that; the
-// other agents return "".
+// VerdictHold returns why the cluster gets no verdicts now, and the nodes that cause it. Only a recorder knows that;
+// the other agents return "".
 func (h *Heartbeat) VerdictHold() (reason string, nodes []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
