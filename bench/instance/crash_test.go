@@ -21,7 +21,7 @@ func BenchmarkNamesAfterCrash(b *testing.B) {
 	apply(b, w, services(200, 10))
 	addr := w.Kubectl(b, "get", "service", "s199", "-o", "jsonpath={.spec.clusterIP}")
 	node := load.Source{NS: w.NodeNetns("node1"), DNS: "10.96.0.10:53"}
-	var last, up []time.Duration
+	var last, starts []time.Duration
 	for range b.N {
 		w.AwaitNamesOnDisk(b, "s199", "node1")
 		q := &load.Questions{From: node, Names: map[string]string{"s199.default.svc.cluster.local.": addr,
@@ -31,10 +31,8 @@ func BenchmarkNamesAfterCrash(b *testing.B) {
 		asking.Go(func() { q.Run(ctx) })
 		w.Kill(b)
 		start := time.Now()
-		if r := w.Verb("up", "--detach"); r.Err != nil {
-			b.Fatalf("up: %v\n%s", r.Err, r.Output())
-		}
-		up = append(up, time.Since(start))
+		up(b, w)
+		starts = append(starts, time.Since(start))
 		cancel()
 		asking.Wait()
 		if len(q.Lost) == 0 {
@@ -43,7 +41,7 @@ func BenchmarkNamesAfterCrash(b *testing.B) {
 		last = append(last, q.Lost[len(q.Lost)-1].At.Sub(start))
 	}
 	report(b, "last-lost", last)
-	report(b, "exec-to-nodes", up)
+	report(b, "exec-to-nodes", starts)
 }
 
 // BenchmarkNamesAcrossReplace is how many of 5,000 questions a second are lost while a new process takes over: 25

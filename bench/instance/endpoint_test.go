@@ -67,6 +67,11 @@ func (m monitor) wait(b *testing.B, addr netip.Addr) {
 func BenchmarkEndpointToKernel(b *testing.B) {
 	w := world.Start(b, world.Config{})
 	apply(b, w, services(1000, 10))
+
+	// These thousand changes have used up the burst that is applied without delay. A restart renews it.
+	down(b, w)
+	up(b, w)
+
 	slices := client(b, w).DiscoveryV1().EndpointSlices("default")
 	m := listen(b, w.NodeNetns("node1"))
 	next := netip.AddrFrom4([4]byte{10, 220, 0, 0})

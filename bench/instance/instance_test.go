@@ -51,18 +51,24 @@ func restart(b *testing.B, w *world.World) {
 	for range b.N {
 		down(b, w)
 		start := time.Now()
-		r := w.Verb("up", "--detach")
+		out := up(b, w)
 		whole := time.Since(start)
-		if r.Err != nil {
-			b.Fatalf("up: %v\n%s", r.Err, r.Output())
-		}
-		out := r.Output()
 		// The steps follow each other but for containerd, which runs beside the API.
 		api = append(api, whole-took(b, out, "nodes ready"))
 		nodes = append(nodes, whole)
 	}
 	report(b, "exec-to-API", api)
 	report(b, "exec-to-nodes", nodes)
+}
+
+// up starts a stopped instance, and returns the command's output.
+func up(b *testing.B, w *world.World) string {
+	b.Helper()
+	r := w.Verb("up", "--detach")
+	if r.Err != nil {
+		b.Fatalf("up: %v\n%s", r.Err, r.Output())
+	}
+	return r.Output()
 }
 
 func down(b *testing.B, w *world.World) {
