@@ -115,6 +115,16 @@ func (c *Cluster) expectNoLostName(t *testing.T, f func()) {
 
 func (c *Cluster) ask(t *testing.T, again bool, f func()) {
 	t.Helper()
+	for i, q := range c.askDuring(t, again, f) {
+		if len(q.Lost) > 0 {
+			t.Errorf("%s lost %d queries", c.Nodes[i].Name, len(q.Lost))
+		}
+	}
+}
+
+// askDuring asks from each node while f runs, and logs and returns the results of each node.
+func (c *Cluster) askDuring(t *testing.T, again bool, f func()) []*load.Questions {
+	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var asking sync.WaitGroup
@@ -131,9 +141,10 @@ func (c *Cluster) ask(t *testing.T, again bool, f func()) {
 	for i, q := range all {
 		t.Logf("%s: %d questions, %d asked twice, %d lost", c.Nodes[i].Name, q.Asked, q.Twice, len(q.Lost))
 		if len(q.Lost) > 0 {
-			t.Errorf("the first and the last: %v, %v", q.Lost[0], q.Lost[len(q.Lost)-1])
+			t.Logf("the first and the last: %v, %v", q.Lost[0], q.Lost[len(q.Lost)-1])
 		}
 	}
+	return all
 }
 
 // documentedPatches returns the commands that make the agents the endpoints of the DNS Service, and CoreDNS again.
