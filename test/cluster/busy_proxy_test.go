@@ -71,7 +71,7 @@ func (c *Cluster) awaitNoStaleDNSFlow(t *testing.T) {
 // dnsFlow matches a conntrack entry for UDP to the DNS Service. Its group is the backend's IP.
 var dnsFlow = regexp.MustCompile(`udp .* dst=10\.96\.0\.10 .* src=(\S+)`)
 
-// staleDNSFlows counts the conntrack entries for the DNS Service that lead to no pod of minato-dns, by node and backend.
+// staleDNSFlows counts the DNS Service's conntrack entries that lead to no pod of minato-dns, by node and backend.
 func (c *Cluster) staleDNSFlows(t *testing.T) map[string]int {
 	t.Helper()
 	pods := strings.Fields(c.Kubectl(t, "get", "pods", "--namespace=kube-system",
