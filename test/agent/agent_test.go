@@ -38,7 +38,7 @@ const (
 
 // binary is minato-agent, built once.
 var binary, removeBinary = testenv.BuildOnce("minato/cmd/minato-agent",
-	"-ldflags=-s -w -X minato/internal/sys/version.Release="+release)
+	"-ldflags=-s -w -X minato/internal/sys/version.stamp="+release)
 
 func TestMain(m *testing.M) {
 	defer removeBinary()
