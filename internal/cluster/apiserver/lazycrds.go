@@ -50,7 +50,8 @@ func (d *lazyCRDs) activatedChan(kind schema.GroupResource) chan struct{} {
 }
 
 // activate ends the empty responses for a kind, once upstream has created its storage. It first waits briefly for the
-// watch cache, because a cache that is not ready makes clients retry a second later.
+// watch cache, because a cache that is not ready makes clients retry a second later. That includes the client whose
+// request has created the storage, so this request must wait too.
 func (d *lazyCRDs) activate(kind schema.GroupResource, s storage.Interface) {
 	wait.PollUntilContextTimeout(context.Background(), time.Millisecond, time.Second, true,
 		func(context.Context) (bool, error) { return s.ReadinessCheck() == nil, nil }) // a timeout is harmless

@@ -6,15 +6,18 @@ import (
 	"strings"
 	"testing"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic/dynamicinformer"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/metadata/metadatainformer"
+	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"minato/internal/cluster/apiserver"
 	"minato/internal/cluster/apiserver/apiservertest"
 )
 
@@ -71,8 +74,9 @@ func TestUnusedCustomResourceIsDormantUntilItsFirstObject(t *testing.T) {
 	informersHave(0)
 }
 
-func TestUsersNeverSeeADormantKind(t *testing.T) {
-	s := apiservertest.Start(t, t.TempDir())
+// adminConfig returns the configuration of a user, for whom no kind is dormant.
+func adminConfig(t *testing.T, s *apiserver.Server) *rest.Config {
+	t.Helper()
 	file, err := s.Kubeconfig("test", s.PrivilegedConfig().Host[len("https://"):])
 	if err != nil {
 		t.Fatal(err)
@@ -81,14 +85,46 @@ func TestUsersNeverSeeADormantKind(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return admin
+}
+
+func TestUsersNeverSeeADormantKind(t *testing.T) {
+	admin := adminConfig(t, apiservertest.Start(t, t.TempDir()))
 	define(t, admin, widgetDefinition())
 	var all *unstructured.UnstructuredList
 	apiservertest.Eventually(t, func(ctx context.Context) string {
+		var err error
 		all, err = dynamicClient(t, admin).Resource(widgets).List(ctx, metav1.ListOptions{})
 		return text(err)
 	})
 	if all.GetResourceVersion() == "0" {
 		t.Error("a user's list has no real resource version")
+	}
+}
+
+// A client that gets status 429 waits a second. Every start would wait too, because the nodes watch GatewayClasses.
+func TestTheFirstWatchOfACustomResourceNeedsNoRetry(t *testing.T) {
+	admin := adminConfig(t, apiservertest.Start(t, t.TempDir()))
+	api := apiservertest.ClientForConfig(t, admin).Discovery().RESTClient()
+
+	// The watch races with the kind's cache, so one kind would prove little.
+	for i := range 20 {
+		crd := widgetDefinition()
+		crd.Spec.Group = fmt.Sprintf("example%d.com", i)
+		crd.Name = "widgets." + crd.Spec.Group
+		define(t, admin, crd)
+
+		watch := api.Get().AbsPath("/apis", crd.Spec.Group, "v1/widgets").Param("watch", "true").MaxRetries(0)
+		apiservertest.Eventually(t, func(ctx context.Context) string {
+			events, err := watch.Stream(ctx)
+			if apierrors.IsNotFound(err) {
+				return crd.Name + " is not served yet"
+			}
+			if err != nil {
+				t.Fatalf("the first watch of %s: %v", crd.Name, err)
+			}
+			return text(events.Close())
+		})
 	}
 }
 

@@ -94,7 +94,7 @@ func (o customResourceOptions) GetRESTOptions(gr schema.GroupResource, _ runtime
 		s, destroy, err := storageBackend{o.store}.newCachedStorage(cfg, prefix, key, newObject,
 			newList, attrs, triggers, indexers)
 		if err == nil {
-			go o.lazyCRDs.activate(gr, s)
+			o.lazyCRDs.activate(gr, s)
 		}
 		return s, destroy, err
 	}
