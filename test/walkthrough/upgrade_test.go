@@ -76,8 +76,12 @@ func TestAClusterOfThePreviousReleaseMovesToThisOneAndBack(t *testing.T) {
 		applyPolicy(t, w, "default", "http", "{ingress: [{ports: [{port: 80}]}]}")
 	}
 	applyPolicy(t, w, "default", "closed", "{}")
-	createStickyRoute(t, w)
-	before, served := objects(t, w), w.Kubectl(t, "api-versions")
+	served := w.Kubectl(t, "api-versions")
+	hasRoutes := strings.Contains(served, "gateway.networking.k8s.io/") // the first releases install no Gateway API
+	if hasRoutes {
+		createStickyRoute(t, w)
+	}
+	before := objects(t, w)
 	oldBackup := filepath.Join(t.TempDir(), "backup")
 	mustVerb(t, w, "backup", oldBackup)
 	wantWhole := func(when string) {
@@ -88,9 +92,8 @@ func TestAClusterOfThePreviousReleaseMovesToThisOneAndBack(t *testing.T) {
 				t.Errorf("%s: lost %s", when, object)
 			}
 		}
-		const cookieName = "-o=jsonpath={..sessionPersistence.sessionName}{..sessionPersistence.cookie.name}"
-		if got := strings.TrimSpace(w.Kubectl(t, "get", "httproute", "sticky", cookieName)); got != "cart" {
-			t.Errorf("%s: the route's cookie has the name %q", when, got)
+		if hasRoutes {
+			wantStickyRoute(t, w, when)
 		}
 		w.Kubectl(t, "rollout", "status", "deployment", "web", "--timeout=60s")
 	}
@@ -167,6 +170,15 @@ func createStickyRoute(t *testing.T, w *world.World) {
 		t.Fatal(err)
 	}
 	w.Kubectl(t, "create", "-f", file)
+}
+
+// wantStickyRoute checks that the route of createStickyRoute has kept the name of its cookie.
+func wantStickyRoute(t *testing.T, w *world.World, when string) {
+	t.Helper()
+	const cookieName = "-o=jsonpath={..sessionPersistence.sessionName}{..sessionPersistence.cookie.name}"
+	if got := strings.TrimSpace(w.Kubectl(t, "get", "httproute", "sticky", cookieName)); got != "cart" {
+		t.Errorf("%s: the route's cookie has the name %q", when, got)
+	}
 }
 
 // failToReplace lets a start fail after it has taken over and saved its settings. The program must then run again.
