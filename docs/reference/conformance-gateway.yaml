@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2027-01-04T23:21:20Z"
+date: "2027-01-05T14:30:27Z"
 gatewayAPIChannel: experimental
 gatewayAPIVersion: v1.7.1
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: minato
   project: minato
   url: https://example.com/minato
-  version: a49697b2
+  version: 0.7.0
 kind: ConformanceReport
 mode: default
 profiles:
