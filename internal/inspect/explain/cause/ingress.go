@@ -59,13 +59,16 @@ func (in Ingresses) DiagnoseUnclaimed(ing *model.Ingress) (reason string, advice
 	case ing.Class == "" && !hasDefaultClass:
 		return "it has no class, no IngressClass is the default, and no controller has given it an address",
 			[]string{"set spec.ingressClassName to " + classNames}, true
-	case ing.Class != "" && !classExists:
+	case ing.Class == "": // not certain, because some controllers serve Ingresses without a class
+		return "it has no class, and no controller has given it an address", []string{"set spec.ingressClassName to " +
+			classNames + ": Kubernetes gives the default class only to new Ingresses"}, false
+	case !classExists:
 		return fmt.Sprintf("there is no IngressClass %q, and no controller has given it an address", ing.Class),
 			[]string{"set spec.ingressClassName to " + classNames}, true
 	}
 
 	return "no controller has given it an address", []string{fmt.Sprintf("check that the controller %s runs, and that "+
-		"its own Service has an address", cmp.Or(class.Controller, "of the default class"))}, false
+		"its own Service has an address", class.Controller)}, false
 }
 
 // SingleClassSnapshot returns a snapshot with only the Ingresses of the class that serves the destination's URL. A
