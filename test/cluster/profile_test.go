@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -44,7 +45,8 @@ func newProfile(t *testing.T, podCIDR string) *profile {
 		"kubectl": c.client, "sudo": ""} {
 		p.install(t, name, "#!/bin/sh\nexec "+program+` "$@"`)
 	}
-	c.Outside.Run(t, "cp", "-r", "../../deploy", p.home)
+	// A release's user has no checkout.
+	c.Outside.Run(t, "cp", "-r", cmp.Or(released("minato-chart.tgz"), "../../deploy"), p.home)
 	return p
 }
 

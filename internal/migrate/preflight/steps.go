@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"minato/internal/sys/version"
 )
 
 // Steps holds the instructions for migrating the cluster from its current state, and for rolling back.
@@ -156,8 +158,12 @@ func installSteps(c *checker) (steps []Step) {
 			labelPrivilegedCommand(InstallNamespace)+" pod-security.kubernetes.io/warn=privileged"))
 	}
 
-	install := newStep("Install minato, from a checkout. A release has the chart as minato-chart.tgz.",
-		"helm install minato deploy/chart -n "+InstallNamespace+" --create-namespace -f - <<'END'\n"+values.String()+"END")
+	text, chart := "Install minato, from a checkout. A release has the chart as minato-chart.tgz.", "deploy/chart"
+	if version.IsRelease() {
+		text, chart = "Install minato, from the directory with the release's files.", "./minato-chart.tgz"
+	}
+	install := newStep(text,
+		"helm install minato "+chart+" -n "+InstallNamespace+" --create-namespace -f - <<'END'\n"+values.String()+"END")
 	addRolloutWait := func(namespace, workloads string) {
 		install.Commands = append(install.Commands, "kubectl -n "+namespace+" rollout status --timeout 5m "+workloads)
 	}

@@ -11,6 +11,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"minato/internal/migrate/preflight"
+	"minato/internal/sys/version"
 )
 
 // variant is a cluster of another distribution: testdata/kubeadm.yaml with replacements, and more objects.
@@ -189,6 +190,20 @@ func TestTheStepsAndValuesFitTheCluster(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestTheStepsNameTheChartThatTheUserHas(t *testing.T) {
+	defer func(release string) { version.Release = release }(version.Release)
+	for release, want := range map[string]string{
+		"0.7.0":          "helm install minato ./minato-chart.tgz ",
+		"0.7.0+1a2b3c4d": "helm install minato deploy/chart ",
+	} {
+		version.Release = release
+		steps := fmt.Sprint(check(t, variant{}.text(t)).Steps.Migrate)
+		if !strings.Contains(steps, want) {
+			t.Errorf("the steps of %s lack %q: %s", release, want, steps)
+		}
 	}
 }
 

@@ -22,6 +22,9 @@ var stamp string
 // So it is not always a valid image tag or label value.
 var Release = cmp.Or(stamp, strings.TrimSpace(number)+"+"+commit())
 
+// IsRelease reports whether `make release` has built this binary. Its user may have no checkout.
+func IsRelease() bool { return !strings.Contains(Release, "+") }
+
 // commit returns the short hash that a plain `go build` has recorded, or "dev" if there is none, as in a test.
 func commit() string {
 	if info, ok := debug.ReadBuildInfo(); ok {
