@@ -74,7 +74,7 @@ func TestUnusedCustomResourceIsDormantUntilItsFirstObject(t *testing.T) {
 	informersHave(0)
 }
 
-// adminConfig returns the configuration of a user, for whom no kind is dormant.
+// adminConfig returns an administrator's configuration. Unlike minato's own clients, it sees no dormant kinds.
 func adminConfig(t *testing.T, s *apiserver.Server) *rest.Config {
 	t.Helper()
 	file, err := s.Kubeconfig("test", s.PrivilegedConfig().Host[len("https://"):])
