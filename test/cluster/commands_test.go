@@ -120,7 +120,7 @@ func chart() string { return cmp.Or(released("minato-chart.tgz"), "../../deploy/
 func (c *Cluster) installChart(t *testing.T, flags ...string) {
 	t.Helper()
 	c.helm(t, append([]string{"install", "minato", chart(), "--namespace=minato-system",
-		"--create-namespace", "--set=image.repository=" + c.agentImage() + ",image.tag=latest"}, flags...)...)
+		"--create-namespace", "--set=image.repository=" + c.agentImage() + ",image.tag=" + agentTag()}, flags...)...)
 }
 
 // expectAlone checks that neither kube-proxy, nor its rules, nor kubeadm's CoreDNS can give the next results.

@@ -30,7 +30,7 @@ func (c operated) installOldAgents(t *testing.T, flags ...string) (upgrade func(
 	c.installChart(t, flags...)
 	c.minato(t, "migrate", "cluster", "--switch=proxy")
 	setImage(image)
-	return func() { setImage(c.agentImage() + ":latest") }
+	return func() { setImage(c.taggedAgentImage()) }
 }
 
 // isolateClients lets kube-router deny all ingress to the clients of the databases, as a policy does on k3s.

@@ -22,11 +22,17 @@ func (c *Cluster) installAgents(t *testing.T, edits ...string) {
 	c.waitForAgents(t)
 }
 
-// manifest writes deploy/ as one file, with the addresses of the cluster and of its registry.
+// manifest writes deploy/, or the release's file of it, with the addresses of the cluster and of its registry.
 func (c *Cluster) manifest(t *testing.T, edits ...string) string {
 	t.Helper()
-	return c.edit(t, c.Kubectl(t, "kustomize", "../../deploy"), append(edits,
-		"localhost/minato-agent:latest", c.agentImage()+":latest",
+	var text string
+	if file := released("minato-agent.yaml"); file != "" {
+		text = readFile(t, file)
+	} else {
+		text = c.Kubectl(t, "kustomize", "../../deploy")
+	}
+	return c.edit(t, text, append(edits,
+		"localhost/minato-agent:"+agentTag(), c.taggedAgentImage(),
 		`# api-server: ["192.168.1.10:6443"]`, `api-server: ["`+c.Control.Addr+`:6443"]`,
 		"# service-cidr: [10.96.0.0/12]", "service-cidr: ["+c.layout.ServiceCIDR+"]")...)
 }
@@ -123,11 +129,12 @@ func (c *Cluster) startServices(t *testing.T) (ways []way) {
 func (c *Cluster) removeAgents(t *testing.T) {
 	t.Helper()
 	c.Kubectl(t, "delete", "--filename="+c.manifest(t), "--cascade=foreground")
+	archive, image := c.agentArchive()
 	for _, n := range c.members() {
 		// This namespace of containerd has no image yet, so the file has to be enough, as on clusters without a registry.
-		n.Run(t, "ctr", "--namespace=cleanup", "images", "import", filepath.Join(c.dir, "agent.tar"))
+		n.Run(t, "ctr", "--namespace=cleanup", "images", "import", archive)
 		n.Run(t, "ctr", "--namespace=cleanup", "run", "--rm", "--net-host", "--cap-add=CAP_NET_ADMIN",
-			c.agentImage()+":latest", "cleanup", "/minato-agent", "--cleanup")
+			image, "cleanup", "/minato-agent", "--cleanup")
 		if left := n.Run(t, "nft", "list", "tables"); strings.Contains(left, "minato") {
 			t.Errorf("%s still has tables of minato:\n%s", n.Name, left)
 		}

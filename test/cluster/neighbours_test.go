@@ -34,7 +34,7 @@ func TestControlPlanes(t *testing.T) {
 	c.losslessly(t, "install "+old+", switch and update", c.ways(t, "web", clusterIP, nodePort), func() {
 		helm(filepath.Join(source, "deploy/chart"), old)
 		c.minato(t, "migrate", "cluster", "--switch=proxy,dns")
-		helm(chart(), "latest")
+		helm(chart(), agentTag())
 	})
 	c.expectAlone(t)
 

@@ -69,7 +69,7 @@ func (p *profile) fromPage(t *testing.T, page, section string) string {
 	if found == nil {
 		t.Fatalf("%s has no commands in the section %q", page, section)
 	}
-	return strings.NewReplacer("registry.example.com/minato-agent:1", p.agentImage()+":latest",
+	return strings.NewReplacer("registry.example.com/minato-agent:1", p.taggedAgentImage(),
 		"192.168.1.10", p.Control.Addr).Replace(found[1])
 }
 

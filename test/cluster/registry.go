@@ -9,12 +9,15 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"testing"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
 	"github.com/google/go-containerregistry/pkg/v1/layout"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
+
+	"minato/internal/sys/version"
 )
 
 // startRegistry starts a registry on the machine Outside. All nodes pull from this registry, even if the name of an
@@ -58,16 +61,36 @@ func (c *Cluster) push(t testing.TB, image string, content remote.Taggable) {
 // agentImage is the image of minato-agent in the cluster's registry.
 func (c *Cluster) agentImage() string { return c.registry + "/minato-agent" }
 
+// taggedAgentImage is the name under which pushAgent sends the image.
+func (c *Cluster) taggedAgentImage() string { return c.agentImage() + ":" + agentTag() }
+
+// agentTag is the tag that the tested chart and manifests have by default.
+func agentTag() string {
+	if released("minato-agent-image.tar") == "" {
+		return "latest"
+	}
+	number, _, _ := strings.Cut(version.Release, "+")
+	return number
+}
+
+// agentArchive returns the file with the image that pushAgent sends, and the name of the image in it.
+func (c *Cluster) agentArchive() (file, image string) {
+	if file := released("minato-agent-image.tar"); file != "" {
+		return file, "localhost/minato-agent:" + agentTag()
+	}
+	return filepath.Join(c.dir, "agent.tar"), c.taggedAgentImage()
+}
+
 // pushAgent makes the image of minato-agent and sends it to the registry, as `make image PUSH=1` does. If a
 // release is tested, it sends the image of that.
 func (c *Cluster) pushAgent(t testing.TB) {
 	t.Helper()
 	if archive := released("minato-agent-image.tar"); archive != "" {
-		c.pushArchive(t, c.agentImage()+":latest", archive)
+		c.pushArchive(t, c.taggedAgentImage(), archive)
 		return
 	}
-	c.Outside.Run(t, c.bin+"image", "-push", c.agentImage()+":latest", filepath.Join(c.dir, "agent.tar"),
-		runtime.GOARCH+"="+c.bin+"minato-agent")
+	archive, image := c.agentArchive()
+	c.Outside.Run(t, c.bin+"image", "-push", image, archive, runtime.GOARCH+"="+c.bin+"minato-agent")
 }
 
 // pushArchive sends an OCI archive with the images of all architectures.

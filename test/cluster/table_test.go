@@ -77,7 +77,7 @@ func testTable(t *testing.T, settings ...setting) {
 	}
 	tb.pushAgent(t)
 	tb.Kubectl(t, "apply", "--filename=testdata/web.yaml")
-	tb.config = verify.Config{REST: tb.REST(t), Image: tb.agentImage() + ":latest",
+	tb.config = verify.Config{REST: tb.REST(t), Image: tb.taggedAgentImage(),
 		DialExternal:  tb.Outside.NS.DialContext,
 		LoadBalancers: verify.LoadBalancersNo, Progress: t.Output()}
 	each(func(s setting) func(*table, *testing.T) { return s.nodes })

@@ -47,7 +47,7 @@ func (c operated) release(chart, tag string) []string {
 }
 
 func (c operated) today(flags ...string) []string {
-	return slices.Concat(c.release(chart(), "latest"), []string{"--set=controller.createPoolCRDs=true"},
+	return slices.Concat(c.release(chart(), agentTag()), []string{"--set=controller.createPoolCRDs=true"},
 		flags)
 }
 
@@ -120,7 +120,7 @@ func (c operated) tools() map[string]tool {
 			_, source := c.pushRelease(t, "367e34e2")
 			c.Kubectl(t, "apply", "--filename="+source+"/deploy/crds.yaml")
 			helm("helm", "install", c.release(source+"/deploy/chart", "367e34e2")...)(t)
-		}, helm("helm", "upgrade", "minato", chart(), namespace, "--reuse-values", "--set=image.tag=latest"),
+		}, helm("helm", "upgrade", "minato", chart(), namespace, "--reuse-values", "--set=image.tag="+agentTag()),
 			helm("helm", "uninstall", "minato", namespace)},
 	}
 }
