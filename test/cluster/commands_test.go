@@ -41,6 +41,13 @@ func TestFiveCommands(t *testing.T) {
 func (c *Cluster) startWeb(t *testing.T) {
 	t.Helper()
 	c.Kubectl(t, "apply", "--filename=testdata/web.yaml")
+	c.awaitWeb(t)
+}
+
+// awaitWeb waits until DNS and the Service web work on all nodes. A proxy still refuses connections for a moment after
+// the pods have become ready.
+func (c *Cluster) awaitWeb(t *testing.T) {
+	t.Helper()
 	c.awaitPods(t, time.Time{})
 	c.expectKubeDNS(t)
 	for _, n := range c.Nodes {

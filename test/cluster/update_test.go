@@ -9,7 +9,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 )
 
 // release is the commit from which TestUpdate starts.
@@ -30,9 +29,8 @@ func TestUpdate(t *testing.T) {
 		"--filename=testdata/web.yaml")
 	c.Kubectl(t, "wait", "--for=condition=Established", "crd", "--all")
 	c.Kubectl(t, "apply", "--filename="+c.edit(t, readFile(t, "testdata/pool.yaml"), "ADDRESS", address))
-	c.awaitPods(t, time.Time{})
+	c.awaitWeb(t)
 	c.Outside.Eventually(t, "curl", "-sf", "-m", "2", address)
-	c.expectKubeDNS(t)
 	key := func() string {
 		return c.Kubectl(t, "get", "secret", "--namespace=kube-system", "minato-heartbeat", "--output=jsonpath={.data}")
 	}

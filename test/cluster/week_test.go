@@ -35,8 +35,7 @@ func newOperatedWith(t *testing.T, layout Layout) operated {
 		"        lifecycle: {preStop: {sleep: {seconds: 5}}}\n        readinessProbe:"))
 	c.Kubectl(t, "create", "poddisruptionbudget", "web", "--selector=app=web", "--max-unavailable=1")
 	c.Kubectl(t, "create", "namespace", "minato-system")
-	c.awaitPods(t, time.Time{})
-	c.expectKubeDNS(t)
+	c.awaitWeb(t)
 	return c
 }
 
