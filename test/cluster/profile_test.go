@@ -3,7 +3,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -46,7 +45,13 @@ func newProfile(t *testing.T, podCIDR string) *profile {
 		p.install(t, name, "#!/bin/sh\nexec "+program+` "$@"`)
 	}
 	// A release's user has no checkout.
-	c.Outside.Run(t, "cp", "-r", cmp.Or(released("minato-chart.tgz"), "../../deploy"), p.home)
+	files := []string{"../../deploy"}
+	if chart := released("minato-chart.tgz"); chart != "" {
+		files = []string{chart, released("metallb-crds.yaml")}
+	}
+	for _, file := range files {
+		c.Outside.Run(t, "cp", "-r", file, p.home)
+	}
 	return p
 }
 

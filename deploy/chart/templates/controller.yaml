@@ -189,5 +189,5 @@ spec:
       - {name: heartbeat, secret: {secretName: minato-heartbeat, optional: true}}
       - {name: shared, secret: {secretName: minato-shared, optional: true}}
 {{- else if $values.createPoolCRDs -}}
-  {{- fail "controller.createPoolCRDs is set, but these values have no controller; run `kubectl apply -f deploy/crds.yaml`" -}}
+  {{- fail "controller.createPoolCRDs is set, but these values have no controller; run `kubectl apply -f deploy/crds.yaml`, or apply a release's metallb-crds.yaml" -}}
 {{- end }}

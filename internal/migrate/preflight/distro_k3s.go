@@ -286,9 +286,14 @@ grep ` + source.CloudFinalizer + ` | while read -r namespace name rest; do`
 			forEachService, removeFinalizer, "done")}
 	}
 
+	crds := "deploy/crds.yaml"
+	if version.IsRelease() {
+		crds = "metallb-crds.yaml"
+	}
+
 	return []Step{
 		newStep("Install the CRDs of address pools, and create a pool as in docs/guides/loadbalancer.md.",
-			"kubectl get crd "+metalLBPools+" || kubectl apply -f deploy/crds.yaml"),
+			"kubectl get crd "+metalLBPools+" || kubectl apply -f "+crds),
 		newStep("Release the Services of ServiceLB. Each gets an address of the pool, and stops answering at the nodes' "+
 			"addresses, so clients fail until you have updated DNS records and port forwards.",
 			forEachService, clearStatus, removeFinalizer, "done")}

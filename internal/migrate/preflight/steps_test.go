@@ -193,16 +193,22 @@ func TestTheStepsAndValuesFitTheCluster(t *testing.T) {
 	}
 }
 
-func TestTheStepsNameTheChartThatTheUserHas(t *testing.T) {
+func TestTheStepsNameTheFilesThatTheUserHas(t *testing.T) {
 	defer func(release string) { version.Release = release }(version.Release)
-	for release, want := range map[string]string{
-		"0.7.0":          "helm install minato ./minato-chart.tgz ",
-		"0.7.0+1a2b3c4d": "helm install minato deploy/chart ",
+	cluster := k3s("").with(object("v1", "Service", "kube-system", "traefik", "") + serviceLB("traefik"))
+	for release, commands := range map[string][]string{
+		"0.7.0":          {"helm install minato ./minato-chart.tgz ", "kubectl apply -f metallb-crds.yaml"},
+		"0.7.0+1a2b3c4d": {"helm install minato deploy/chart ", "kubectl apply -f deploy/crds.yaml"},
 	} {
 		version.Release = release
-		steps := fmt.Sprint(check(t, variant{}.text(t)).Steps.Migrate)
-		if !strings.Contains(steps, want) {
-			t.Errorf("the steps of %s lack %q: %s", release, want, steps)
+		steps := fmt.Sprint(check(t, cluster.text(t)).Steps)
+		for _, want := range commands {
+			if !strings.Contains(steps, want) {
+				t.Errorf("the steps of %s lack %q: %s", release, want, steps)
+			}
+		}
+		if version.IsRelease() && strings.Contains(steps, "deploy/") {
+			t.Errorf("the steps of %s name a file of a checkout: %s", release, steps)
 		}
 	}
 }
