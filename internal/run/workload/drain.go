@@ -19,7 +19,7 @@ const (
 	maxDrainTime       = corefile.MaxLameduck
 	requestGracePeriod = 12 * time.Second
 
-	// proxyUpdateDelay is how long service proxies are given to notice that the pod is no longer ready. It matches
+	// proxyUpdateDelay is how long service proxies are given to notice that the pod has left its Services. It matches
 	// CoreDNS's lameduck period under kubeadm. Clients of a slower proxy keep arriving, which extends the drain.
 	proxyUpdateDelay = 5 * time.Second
 	// quietPeriod is how long the pod must go without new clients to count as drained.
@@ -39,7 +39,7 @@ func (w *workload) drain() {
 
 	w.Log.Info("draining: the pod serves until no new clients come")
 	start := time.Now()
-	d := drainer{startedAt: start, lastReadyAt: start, lastNewClientAt: start, minDuration: w.pod.Lameduck()}
+	d := drainer{startedAt: start, lastListedAt: start, lastNewClientAt: start, minDuration: w.pod.Lameduck()}
 
 	// Every 100 ms, refresh the pod's endpoint state and adjust its readiness, until it has drained.
 	for !d.update(time.Now(), state, w.clientCount()) {
@@ -59,6 +59,7 @@ func (w *workload) drain() {
 type endpointState struct {
 	isEndpoint bool // the pod is an endpoint of some Service, in any condition
 	ready      bool // proxies choose the pod for new connections
+	withdrawn  bool // the pod no longer counts as serving, because it has failed its readiness probe
 	// isLastInService is true if one of the pod's Services has no other ready endpoint. Proxies then keep sending traffic
 	// to the pod, even though it is terminating.
 	isLastInService bool
@@ -71,12 +72,19 @@ type endpointState struct {
 }
 
 // shouldFailReadiness reports whether the draining pod should fail its readiness probe. That moves UDP flows to other
-// pods, and removes the pod from its Services even if it was stopped without being deleted.
+// pods, and removes the pod from its Services even if it was stopped without being deleted. A withdrawn pod goes on
+// failing it, or else the next probe would bring the pod back.
 //
 // The last endpoint must keep passing the probe, because a node drops load balancer connections once no endpoint is
 // serving.
 func (e endpointState) shouldFailReadiness() bool {
-	return (e.servesUDP || e.ready) && !e.isLastInService && !e.isLastOnNode
+	return (e.servesUDP || e.ready || e.withdrawn) && !e.isLastInService && !e.isLastOnNode
+}
+
+// isListed reports whether proxies have yet to be told to move the pod's clients. For UDP flows, they are told only
+// when the failed probes have reached the EndpointSlice, which is seconds after the pod has stopped being ready.
+func (e endpointState) isListed() bool {
+	return e.ready || (e.servesUDP && e.shouldFailReadiness())
 }
 
 // findEndpointState searches the endpoints of all Services for the pod. Checking only the pod's own Service is not
@@ -89,7 +97,7 @@ func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (state endpoint
 			}
 
 			state.isEndpoint = true
-			if !svc.Proxied || (!b.Ready && !b.Serving) {
+			if !svc.Proxied {
 				continue
 			}
 
@@ -102,11 +110,17 @@ func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (state endpoint
 				}
 			}
 
-			// Combine the results over all Services. Ignore readiness under publishNotReadyAddresses, where it never becomes
-			// false.
-			state.ready = state.ready || (b.Ready && !svc.PublishNotReady)
+			// Combine the results over all Services.
 			state.isLastInService = state.isLastInService || !otherReady
-			state.servesUDP = state.servesUDP || (b.Protocol == model.UDP && !isHTTP3Port(s, b.Addr.Port()))
+			state.withdrawn = state.withdrawn || !b.Serving
+			if !b.Ready && !b.Serving {
+				continue
+			}
+
+			// Ignore readiness under publishNotReadyAddresses, where it never becomes false.
+			state.ready = state.ready || (b.Ready && !svc.PublishNotReady)
+			hasUDPFlows := b.Protocol == model.UDP && !isHTTP3Port(s, b.Addr.Port())
+			state.servesUDP = state.servesUDP || (hasUDPFlows && b.Serving)
 			isLocalLoadBalancer := svc.Type == model.TypeLoadBalancer && svc.ExternalTrafficPolicy == model.Local
 			state.isLastOnNode = state.isLastOnNode || (!otherReadyOnNode && isLocalLoadBalancer)
 		}
@@ -125,15 +139,15 @@ func isHTTP3Port(s *model.Snapshot, port uint16) bool {
 type drainer struct {
 	startedAt       time.Time
 	minDuration     time.Duration // measured from startedAt
-	lastReadyAt     time.Time     // when the pod was last a ready endpoint
+	lastListedAt    time.Time     // see endpointState.isListed
 	lastNewClientAt time.Time     // when the last new client arrived
 	clientCount     uint64
 }
 
 // update records the current endpoint state and client count, and reports whether the pod has drained.
 func (d *drainer) update(now time.Time, e endpointState, clientCount uint64) (drained bool) {
-	if e.ready {
-		d.lastReadyAt = now
+	if e.isListed() {
+		d.lastListedAt = now
 	}
 	if clientCount != d.clientCount {
 		d.clientCount = clientCount
@@ -150,7 +164,7 @@ func (d *drainer) update(now time.Time, e endpointState, clientCount uint64) (dr
 		return true
 	}
 
-	proxiesUpdated := now.Sub(d.lastReadyAt) >= proxyUpdateDelay
+	proxiesUpdated := now.Sub(d.lastListedAt) >= proxyUpdateDelay
 	quiet := now.Sub(d.lastNewClientAt) >= quietPeriod
 	return elapsed >= minDuration && proxiesUpdated && quiet
 }

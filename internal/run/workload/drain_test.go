@@ -3,6 +3,7 @@ package workload
 import (
 	"cmp"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -26,7 +27,7 @@ func TestHowLongAPodDrains(t *testing.T) {
 		"the API cannot be reached":      {readyFor: time.Hour, want: maxDrainTime},
 	} {
 		began, took := time.Now(), time.Duration(0)
-		d := drainer{startedAt: began, lastReadyAt: began, lastNewClientAt: began, minDuration: c.lameduck}
+		d := drainer{startedAt: began, lastListedAt: began, lastNewClientAt: began, minDuration: c.lameduck}
 		for !d.update(began.Add(took), endpointState{ready: took <= c.readyFor, isLastOnNode: c.local},
 			uint64(min(took, c.busyFor))) {
 			took += s
@@ -74,6 +75,66 @@ func TestWhenADrainingPodTurnsUnready(t *testing.T) {
 		}), []netip.Addr{self})
 		if !e.isEndpoint || e.shouldFailReadiness() != c.unready || e.isLastOnNode != c.local {
 			t.Errorf("%s: %+v, unready: %t", name, e, e.shouldFailReadiness())
+		}
+	}
+}
+
+// The kubelet probes every 2 s. Two failures withdraw the pod, and one success brings it back.
+func TestADrainingPodLeavesItsServiceOnceAndThenWaitsForTheProxies(t *testing.T) {
+	const s = time.Second
+	for name, c := range map[string]struct {
+		protocol                 model.Protocol
+		deleted, publishNotReady bool
+		otherReadyFor            time.Duration
+		wantChanges              []time.Duration // of the condition "serving"
+		wantDuration             time.Duration
+	}{
+		"UDP": {protocol: model.UDP, deleted: true, otherReadyFor: time.Hour,
+			wantChanges: []time.Duration{4 * s}, wantDuration: 4*s + proxyUpdateDelay},
+		"UDP with publishNotReadyAddresses": {protocol: model.UDP, deleted: true, publishNotReady: true,
+			otherReadyFor: time.Hour, wantChanges: []time.Duration{4 * s}, wantDuration: 4*s + proxyUpdateDelay},
+		"TCP": {protocol: model.TCP, deleted: true, otherReadyFor: time.Hour, wantDuration: proxyUpdateDelay},
+		"stopped without being deleted": {protocol: model.TCP, otherReadyFor: time.Hour,
+			wantChanges: []time.Duration{4 * s}, wantDuration: 4*s + proxyUpdateDelay},
+		"the only pod": {protocol: model.UDP, deleted: true, wantDuration: proxyUpdateDelay},
+		"the other pod fails meanwhile": {protocol: model.UDP, deleted: true, otherReadyFor: 5 * s,
+			wantChanges: []time.Duration{4 * s, 6 * s}, wantDuration: 4*s + proxyUpdateDelay},
+	} {
+		self := model.Backend{Addr: netip.MustParseAddrPort("[fd00::2]:53"), Protocol: c.protocol, Serving: true,
+			Terminating: c.deleted}
+		other := model.Backend{Addr: netip.MustParseAddrPort("[fd00::3]:53"), Protocol: c.protocol}
+		began := time.Now()
+		d := drainer{startedAt: began, lastListedAt: began, lastNewClientAt: began}
+
+		var changes []time.Duration
+		var took time.Duration
+		for failures := 0; ; took += s {
+			self.Ready = c.publishNotReady || (self.Serving && !c.deleted)
+			other.Ready, other.Serving = took < c.otherReadyFor, took < c.otherReadyFor
+			state := findEndpointState(model.EmptySnapshot().Edit(func(e *model.Editor) {
+				e.SetService(&model.Service{Proxied: true, PublishNotReady: c.publishNotReady,
+					Slices: []*model.BackendSlice{{Backends: []model.Backend{self, other}}}})
+			}), []netip.Addr{self.Addr.Addr()})
+			if d.update(began.Add(took), state, 0) {
+				break
+			}
+			if took == 0 || took%(2*s) != 0 {
+				continue
+			}
+
+			failures++
+			if !state.shouldFailReadiness() {
+				failures = 0
+			}
+			if serving := failures < 2; serving != self.Serving {
+				self.Serving = serving
+				changes = append(changes, took)
+			}
+		}
+
+		if !slices.Equal(changes, c.wantChanges) || took != c.wantDuration {
+			t.Errorf("%s: serving changes after %v, and the pod drains for %s; want %v and %s",
+				name, changes, took, c.wantChanges, c.wantDuration)
 		}
 	}
 }
