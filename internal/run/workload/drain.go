@@ -110,15 +110,11 @@ func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (state endpoint
 				}
 			}
 
-			// Combine the results over all Services.
-			state.isLastInService = state.isLastInService || !otherReady
-			state.withdrawn = state.withdrawn || !b.Serving
-			if !b.Ready && !b.Serving {
-				continue
-			}
-
-			// Ignore readiness under publishNotReadyAddresses, where it never becomes false.
+			// Combine the results over all Services. Ignore readiness under publishNotReadyAddresses, where it never becomes
+			// false.
 			state.ready = state.ready || (b.Ready && !svc.PublishNotReady)
+			state.withdrawn = state.withdrawn || !b.Serving
+			state.isLastInService = state.isLastInService || !otherReady
 			hasUDPFlows := b.Protocol == model.UDP && !isHTTP3Port(s, b.Addr.Port())
 			state.servesUDP = state.servesUDP || (hasUDPFlows && b.Serving)
 			isLocalLoadBalancer := svc.Type == model.TypeLoadBalancer && svc.ExternalTrafficPolicy == model.Local

@@ -44,6 +44,7 @@ func TestWhenADrainingPodTurnsUnready(t *testing.T) {
 	for name, c := range map[string]struct {
 		protocol       model.Protocol
 		state          bool
+		withdrawn      bool
 		other          string // the node of another ready pod
 		balanced       bool   // by a load balancer with policy Local
 		port           uint16 // default: 53
@@ -58,9 +59,12 @@ func TestWhenADrainingPodTurnsUnready(t *testing.T) {
 		"the last one of a node":              {protocol: model.TCP, state: ready, other: "b", balanced: true, local: true},
 		"the node has another one":            {protocol: model.TCP, state: terminating, other: "a", balanced: true},
 		"the last one of a node, deleted too": {protocol: model.UDP, other: "b", balanced: true, local: true},
+		"withdrawn":                           {protocol: model.UDP, withdrawn: true, other: "b", unready: true},
+		"withdrawn, and now its node's last": {protocol: model.UDP, withdrawn: true, other: "b", balanced: true,
+			local: true},
 	} {
 		backends := []model.Backend{{Addr: netip.AddrPortFrom(self, cmp.Or(c.port, 53)), Protocol: c.protocol,
-			NodeName: "a", Ready: c.state, Serving: true, Terminating: !c.state}}
+			NodeName: "a", Ready: c.state, Serving: !c.withdrawn, Terminating: !c.state}}
 		if c.other != "" {
 			backends = append(backends, model.Backend{Addr: netip.MustParseAddrPort("[fd00::3]:53"), Protocol: c.protocol,
 				NodeName: c.other, Ready: true, Serving: true})
