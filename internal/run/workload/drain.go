@@ -81,8 +81,8 @@ func (e endpointState) shouldFailReadiness() bool {
 	return (e.servesUDP || e.ready || e.withdrawn) && !e.isLastInService && !e.isLastOnNode
 }
 
-// isListed reports whether proxies have yet to be told to move the pod's clients. For UDP flows, they are told only
-// when the failed probes have reached the EndpointSlice, which is seconds after the pod has stopped being ready.
+// isListed reports whether the EndpointSlices still send the pod traffic that will move to other pods. UDP flows move
+// only when the pod has failed its probes, which is seconds after it has stopped being ready.
 func (e endpointState) isListed() bool {
 	return e.ready || (e.servesUDP && e.shouldFailReadiness())
 }
