@@ -50,8 +50,9 @@ func (c podsCheck) Mismatch(l Lang, result CommandResult) string {
 	if slices.ContainsFunc(states, kube.PodState.IsImagePullError) {
 		text += l.Sprintf(
 			". The image cannot be pulled. Without access to a registry,\n"+
-				"load it with `minato image load FILE.tar` (`make images` builds the images of the lessons)",
-			"。イメージを取得できません。\nレジストリに届かないときは `minato image load FILE.tar` で読み込めます\n(ここで使うイメージは `make images` で作れます)")
+				"run `docker save` on another machine, and load the file with `minato image load FILE.tar`",
+			"。イメージを取得できません。\nレジストリに届かないときは、別のマシンで `docker save` したファイルを\n"+
+				"`minato image load FILE.tar` で読み込めます")
 	}
 	return text
 }
