@@ -389,6 +389,54 @@ func TestAConnectionThatBeganBeforeTheRulesGetsThrough(t *testing.T) {
 	w.wantRescue(w.pod(6), "10.96.0.1:80")
 }
 
+// A node that has rebooted gets packets of its old connections before it has rules. Conntrack picks them up midstream.
+func TestAConnectionFromBeforeARebootIsReset(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.serve(5)
+	w.run(w.outside, "sysctl -qw net.ipv4.ip_forward=0")
+	w.run(w.node, "iptables -t nat -A POSTROUTING -s 10.244.1.0/24 -o eth0 -j MASQUERADE")
+
+	const ack, rst = 0x10, 0x04
+	from, to := netip.MustParseAddrPort("10.244.1.6:40000"), netip.MustParseAddrPort("10.96.0.1:80")
+	raw, err := w.pod(6).ListenPacket(t.Context(), "ip4:tcp", from.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer raw.Close()
+
+	// isReset retransmits a segment of the old connection, and reports whether the answer is a reset.
+	isReset := func() bool {
+		if _, err := raw.WriteTo(segment(from, to, 1, ack), &net.IPAddr{IP: to.Addr().AsSlice()}); err != nil {
+			t.Fatal(err)
+		}
+		_ = raw.SetReadDeadline(time.Now().Add(200 * time.Millisecond))
+		answer := make([]byte, 1500)
+		n, _, err := raw.ReadFrom(answer)
+		return err == nil && n >= 20 && answer[13]&rst != 0
+	}
+	if isReset() {
+		t.Fatal("without rules, the connection was reset")
+	}
+
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error)
+	go func() { ended <- w.dp.Run(ctx) }()
+	w.apply(w.service("web", 1, nil, "10.244.1.5"))
+
+	for deadline := time.Now().Add(netnstest.LongTimeout); !isReset(); {
+		if time.Now().After(deadline) {
+			t.Error("with rules, the connection was not reset")
+			break
+		}
+	}
+
+	cancel()
+	if err := <-ended; err != nil {
+		t.Error(err)
+	}
+}
+
 // The first packet of a connection can pass the old table before routing, and the new one after it. Here, the old table
 // masquerades nothing, which leaves the same flow.
 func TestAConnectionThatMetTwoTablesGetsThrough(t *testing.T) {

@@ -22,7 +22,8 @@ type FrontendLookup func(nftables.Key) (masqueraded []netip.AddrPort, ok bool)
 // Services: after a boot, a flush of the ruleset, or an upgrade that replaced the table.
 //
 // A flow misses NAT if it began before the table existed, or while the table was being replaced. For two minutes, such
-// a flow would break every connection from the same source port.
+// a flow would break every connection from the same source port. A booting node also tracks the packets of connections
+// from before its reboot. Without NAT they reach no pod, so their clients would never get a reset.
 func (c *Cleaner) MarkTableInstalled(family nfnl.Family, lookup FrontendLookup) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,7 +75,7 @@ func (c *Cleaner) deletePendingUntranslatedFlows(table Table) {
 func (c *Cleaner) deleteUntranslatedFlows(table Table, family nfnl.Family, lookup FrontendLookup) error {
 	unansweredByDst := map[netip.AddrPort][]nfnl.Flow{}
 	err := table.Flows(family, uint8(model.TCP), func(flow nfnl.Flow) {
-		if flow.State == nfnl.StateSYNSent {
+		if flow.State == nfnl.StateSYNSent || flow.IsUnreplied {
 			unansweredByDst[flow.Dst] = append(unansweredByDst[flow.Dst], flow)
 		}
 	})

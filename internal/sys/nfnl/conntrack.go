@@ -20,6 +20,7 @@ type Flow struct {
 	ID                 uint32         // distinguishes it from a later flow between the same addresses
 	State              string         // state of TCP and SCTP, in lower case; otherwise StateReplied or StateUnreplied
 	TTL                time.Duration  // until the kernel forgets the flow, if no more packets come
+	IsUnreplied        bool           // no reply was seen; a TCP flow picked up midstream is established all the same
 	HasUnackedData     bool           // one end of TCP has sent data that the other has not acknowledged
 }
 
@@ -156,10 +157,11 @@ func decodeFlow(f Family, b []byte) Flow {
 		case ctaTimeout:
 			flow.TTL = time.Duration(DecodeU32(v)) * time.Second
 		case ctaStatus:
+			flow.IsUnreplied = DecodeU32(v)&statusReplied == 0
 			if flow.State == "" { // a TCP or SCTP state from ctaProtoInfo takes precedence
-				flow.State = StateUnreplied
-				if DecodeU32(v)&statusReplied != 0 {
-					flow.State = StateReplied
+				flow.State = StateReplied
+				if flow.IsUnreplied {
+					flow.State = StateUnreplied
 				}
 			}
 		case ctaProtoInfo:
