@@ -56,8 +56,8 @@ type Publisher interface {
 // so Reap may still run. The error is reported and Publish is retried.
 var ErrWithdrawn = errors.New("not everything new is published")
 
-// DriftDetector is a Programmer that can detect when another process has changed its state in the kernel. The next call
-// to Program then repairs that state. DetectDrift is called often, so it must be cheap while nothing has changed.
+// DriftDetector is a Programmer or Publisher that can detect when another process has changed its state in the kernel.
+// It repairs that state in the next round. DetectDrift is called often, so it must be cheap while nothing has changed.
 type DriftDetector interface {
 	DetectDrift(ctx context.Context) (differs bool, err error)
 }

@@ -103,29 +103,18 @@ func (l *Loop) debounceChanges(ctx context.Context, changed <-chan struct{}) {
 	}
 }
 
-// detectDrift runs every DriftDetector, and reports whether the kernel's state needs repair. A detector that panics
-// counts as drift.
+// detectDrift runs every DriftDetector, and reports whether the kernel's state needs repair.
 func (l *Loop) detectDrift(ctx context.Context) bool {
 	// Count the check as pending work, so that Progress shows the Loop as stuck if a kernel call hangs.
 	wasIdle := l.cfg.Progress.markWaiting()
 
+	// Check the Publishers last. If a flush happens in between, they are then never repaired later than the Programmers.
 	needsRepair := false
 	for _, programmer := range l.cfg.Programmers {
-		detector, ok := programmer.(DriftDetector)
-		if !ok {
-			continue
-		}
-
-		var drifted bool
-		err := l.callPhase(programmer, func() (err error) {
-			drifted, err = detector.DetectDrift(ctx)
-			return err
-		})
-		if err != nil {
-			l.cfg.Log.Warn("reading the kernel's state failed",
-				"node", l.cfg.Node.Name, "component", programmer.Name(), "error", err)
-		}
-		needsRepair = needsRepair || drifted || l.panickedComponents[programmer.Name()]
+		needsRepair = l.hasDrifted(ctx, programmer) || needsRepair
+	}
+	for _, publisher := range l.cfg.Publishers {
+		needsRepair = l.hasDrifted(ctx, publisher) || needsRepair
 	}
 
 	// If this check was the only pending work and found no drift, the Loop is idle again.
@@ -133,6 +122,24 @@ func (l *Loop) detectDrift(ctx context.Context) bool {
 		l.cfg.Progress.clearWaiting()
 	}
 	return needsRepair
+}
+
+// hasDrifted runs a component's DriftDetector, if it has one. A detector that panics counts as drift.
+func (l *Loop) hasDrifted(ctx context.Context, c component) bool {
+	detector, ok := c.(DriftDetector)
+	if !ok {
+		return false
+	}
+
+	var drifted bool
+	err := l.callPhase(c, func() (err error) {
+		drifted, err = detector.DetectDrift(ctx)
+		return err
+	})
+	if err != nil {
+		l.cfg.Log.Warn("reading the kernel's state failed", "node", l.cfg.Node.Name, "component", c.Name(), "error", err)
+	}
+	return drifted || l.panickedComponents[c.Name()]
 }
 
 // nodeView supplies Snapshot.Node, the Node for which the Loop applies a snapshot. It keeps the same pointer while the

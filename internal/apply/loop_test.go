@@ -189,6 +189,39 @@ func TestTheKernelIsLookedAtEverySecondAndRepairedIfItDiffers(t *testing.T) {
 	})
 }
 
+// driftingPublisher has state in the kernel, and restores it in the withdraw phase.
+type driftingPublisher struct {
+	Publisher
+	damaged atomic.Bool
+}
+
+func (p *driftingPublisher) DetectDrift(context.Context) (bool, error) { return p.damaged.Load(), nil }
+
+func (p *driftingPublisher) Withdraw(ctx context.Context, next *model.Snapshot) error {
+	p.damaged.Store(false)
+	return p.Publisher.Withdraw(ctx, next)
+}
+
+func TestAPublisherIsRepairedToo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		src := newFakeSource()
+		publisher := new(driftingPublisher)
+		_, stop := running(t, src, never, func(c *Config) {
+			publisher.Publisher = c.Publishers[0]
+			c.Publishers[0] = publisher
+		})
+		defer stop()
+		src.update((*model.Editor).SetComplete)
+		synctest.Sleep(time.Minute)
+
+		publisher.damaged.Store(true)
+		synctest.Sleep(time.Second)
+		if publisher.damaged.Load() {
+			t.Error("it is still damaged after a second")
+		}
+	})
+}
+
 func TestAPausedLoopRepairsOnlyAfterThePause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		src := newFakeSource()

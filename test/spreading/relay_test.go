@@ -129,6 +129,33 @@ func TestConnectionsSurviveACrashOfTheAnnouncerThatNoOtherNodeNotices(t *testing
 	expectAlive(t, "the restart", conns)
 }
 
+func TestRelayedConnectionsSurviveAReloadOfTheFirewall(t *testing.T) {
+	l := NewLAN(t, 2)
+	l.Set(l.plain("r"), nil)
+	conns := append(l.Clients[0].open(t, 5), l.Clients[1].open(t, 5)...)
+	l.Set(l.plain("t r"), nil)
+
+	n := l.Nodes[1]
+	expectDrift := func(event string, want bool) {
+		t.Helper()
+		if got, err := n.Relay.DetectDrift(t.Context()); got != want || err != nil {
+			t.Fatalf("%s: the relay's drift is %t, want %t; error: %v", event, got, want, err)
+		}
+	}
+	expectDrift("the move", false)
+
+	for _, damage := range []string{"flush ruleset", "flush table ip minato-relay", "delete table ip6 minato-relay"} {
+		shell(t, n.NS, "nft %s", damage)
+		_, err := n.Dataplane.DetectDrift(t.Context())
+		n.must(err)
+		expectDrift(damage, true)
+
+		n.Apply(l.Snapshot)
+		expectDrift("the repair", false)
+		expectAlive(t, damage, conns)
+	}
+}
+
 // After a pause of all machines, the nodes may disagree about the announcer for a moment.
 func TestConnectionsSurviveAMoveThatOnlyOneNodeHasSeen(t *testing.T) {
 	l := NewLAN(t, 3)

@@ -142,6 +142,20 @@ func (r *Relay) Publish(context.Context, *model.Snapshot, func(model.ServiceName
 	return nil
 }
 
+// DetectDrift reports whether another process has removed the relay's rules, for example with `nft flush ruleset`. The
+// next Withdraw restores them. That is before the dataplane's repair, whose endpoints would reset relayed connections.
+func (r *Relay) DetectDrift(context.Context) (differs bool, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	damaged, err := r.tables.isDamaged()
+	if damaged {
+		r.cfg.Log.Warn("another process has changed an nftables table; restoring it", "table", tableName)
+		r.tables.resync()
+	}
+	return damaged, err
+}
+
 // planChanges detects the addresses that have moved, and replans those that the snapshot affects.
 func (r *Relay) planChanges(next *model.Snapshot) {
 	if r.hasInheritedTables {

@@ -4,6 +4,7 @@ package relay
 
 import (
 	"encoding/binary"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -106,16 +107,30 @@ func (t *tables) setDesired(addr netip.Addr, want []element) {
 
 func (t *tables) discardPending() { t.pendingElements = map[netip.Addr][]element{} }
 
+// isDamaged reports whether another process has removed rules that this process has written.
+func (t *tables) isDamaged() (bool, error) {
+	for family, linkName := range t.linkNameInRules {
+		rules, err := t.conn.Rules(family, tableName, "")
+		if err != nil {
+			return false, err
+		}
+		if len(rules) != len(buildRules(family, linkName)) {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
 // commit applies the pending changes in one transaction. If the kernel rejects it, for example after
 // `nft flush ruleset`, commit rereads the kernel's state and retries once.
 func (t *tables) commit(linkName string, now time.Time) error {
 	err := t.conn.Commit(t.buildBatch(linkName, now))
 	if err != nil {
-		t.resyncAfterFailure()
+		t.resync()
 		err = t.conn.Commit(t.buildBatch(linkName, now))
 	}
 	if err != nil {
-		t.resyncAfterFailure()
+		t.resync()
 		return err
 	}
 
@@ -123,9 +138,11 @@ func (t *tables) commit(linkName string, now time.Time) error {
 	return nil
 }
 
-// resyncAfterFailure rereads the kernel after a failed transaction, and queues every address as a pending change.
-func (t *tables) resyncAfterFailure() {
-	t.pendingElements = t.installedElements // buildBatch has recorded the failed changes as installed
+// resync rereads the kernel, which may differ from installedElements, and queues every address as a pending change.
+func (t *tables) resync() {
+	maps.Copy(t.installedElements, t.pendingElements)
+	t.pendingElements = t.installedElements
+
 	t.readKernel()
 	for addr := range t.installedElements {
 		if _, wanted := t.pendingElements[addr]; !wanted {
