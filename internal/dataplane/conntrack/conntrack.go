@@ -15,12 +15,14 @@
 // recognize the reply. A DNS flow that was just used gets the same delay, because the kernel does not show whether its
 // client is waiting for a second reply on the same port.
 //
-// TCP flows are deleted in only two cases, both by Run:
+// TCP flows are deleted in only three cases, all by Run:
 //
 //   - The flow is still in the handshake and cannot complete it. When a node dies, its endpoints disappear without
 //     terminating, and a retransmitted SYN follows the flow to the dead endpoint. For two minutes, so does any other
 //     client that gets the same source port. The same applies to flows that began before the node had rules, or while
 //     the rules were being replaced.
+//   - Conntrack picked the flow up midstream while the node had no rules, so it lacks NAT, and it has seen no reply.
+//     After a reboot, its client would wait for a reset that never comes.
 //   - The flow's endpoint has terminated, but conntrack missed the reset because it crossed a packet of the peer. Such
 //     a flow stays established for up to five minutes, and captures any new connection from the same port.
 //

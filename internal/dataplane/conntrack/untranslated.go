@@ -71,7 +71,10 @@ func (c *Cleaner) deletePendingUntranslatedFlows(table Table) {
 }
 
 // deleteUntranslatedFlows deletes the unanswered TCP flows to frontends that are missing their DNAT or SNAT. UDP flows
-// are left to Clean, because they can be unanswered and still healthy.
+// are left to Clean, because many of them are never answered.
+//
+// A healthy TCP flow looks the same if the node only routes one of its directions to another owner of the frontend's
+// address. It is deleted too, and the frontend takes it over as it does new connections.
 func (c *Cleaner) deleteUntranslatedFlows(table Table, family nfnl.Family, lookup FrontendLookup) error {
 	unansweredByDst := map[netip.AddrPort][]nfnl.Flow{}
 	err := table.Flows(family, uint8(model.TCP), func(flow nfnl.Flow) {

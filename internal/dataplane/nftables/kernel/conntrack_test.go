@@ -224,10 +224,17 @@ func TestConnectionsFromBeforeTheRulesAreForgotten(t *testing.T) {
 		return nfnl.Flow{Family: nfnl.IPv4, Protocol: uint8(model.TCP), Dst: netip.MustParseAddrPort(to),
 			ReplySrc: netip.MustParseAddrPort(cmp.Or(translated, to)), State: state}
 	}
+	pickedUp := func(to, translated string) nfnl.Flow {
+		midstream := flow(to, translated, nfnl.StateEstablished)
+		midstream.IsUnreplied = true
+		return midstream
+	}
 	kept := []nfnl.Flow{flow("10.96.0.1:80", "10.244.2.3:8080", nfnl.StateSYNSent),
 		flow("10.96.0.1:80", "", "established"),
+		pickedUp("10.96.0.1:80", "10.244.2.3:8080"), pickedUp("192.0.2.1:80", ""),
 		flow("192.0.2.1:80", "", nfnl.StateSYNSent), flow("192.0.2.1:30001", "", nfnl.StateSYNSent)}
-	ct := &flows{flows: append(slices.Clone(kept), flow("10.96.0.1:80", "", nfnl.StateSYNSent))}
+	deleted := []nfnl.Flow{flow("10.96.0.1:80", "", nfnl.StateSYNSent), pickedUp("10.96.0.1:80", "")}
+	ct := &flows{flows: slices.Concat(kept, deleted)}
 	synctest.Test(t, func(t *testing.T) {
 		s := snapshot(web("a", 1, "10.244.2.3"))
 		a := startWith(t, ct, s)
