@@ -72,8 +72,8 @@ type endpointState struct {
 }
 
 // shouldFailReadiness reports whether the draining pod should fail its readiness probe. That moves UDP flows to other
-// pods, and removes the pod from its Services even if it was stopped without being deleted. A withdrawn pod goes on
-// failing it, or else the next probe would bring the pod back.
+// pods, and removes the pod from its Services even if it was stopped without being deleted, as long as the kubelet
+// still probes it. A withdrawn pod goes on failing it, or else the next probe would bring the pod back.
 //
 // The last endpoint must keep passing the probe, because a node drops load balancer connections once no endpoint is
 // serving.
@@ -138,20 +138,28 @@ type drainer struct {
 	lastListedAt    time.Time     // see endpointState.isListed
 	lastNewClientAt time.Time     // when the last new client arrived
 	clientCount     uint64
+	previous        endpointState // from the last update
+	hasServed       bool          // the pod has been serving at some time during the drain
 }
 
 // update records the current endpoint state and client count, and reports whether the pod has drained.
 func (d *drainer) update(now time.Time, e endpointState, clientCount uint64) (drained bool) {
-	if e.isListed() {
+	// Proxies use a terminating pod only while it is the last one, so they also need time to notice when that changes.
+	isLastChanged := e.isLastInService != d.previous.isLastInService || e.isLastOnNode != d.previous.isLastOnNode
+	if e.isListed() || isLastChanged {
 		d.lastListedAt = now
 	}
+	d.previous = e
+	d.hasServed = d.hasServed || !e.withdrawn
+
 	if clientCount != d.clientCount {
 		d.clientCount = clientCount
 		d.lastNewClientAt = now
 	}
 
+	// A pod that has been unready all along gets no clients from the load balancer, so it need not wait for it.
 	minDuration := d.minDuration
-	if e.isLastOnNode {
+	if e.isLastOnNode && d.hasServed {
 		minDuration = max(minDuration, loadBalancerDelay)
 	}
 

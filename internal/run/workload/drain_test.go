@@ -38,6 +38,40 @@ func TestHowLongAPodDrains(t *testing.T) {
 	}
 }
 
+func TestHowLongAPodDrainsThatIsTheLastForAWhile(t *testing.T) {
+	const s = time.Second
+	for name, c := range map[string]struct {
+		before, after endpointState // the change comes after 4 s
+		want          time.Duration
+	}{
+		"a replacement on its node": {before: endpointState{isLastOnNode: true}, want: 4*s + proxyUpdateDelay},
+		"a replacement in its Service": {before: endpointState{isLastInService: true},
+			want: 4*s + proxyUpdateDelay},
+		"it becomes its Service's last": {after: endpointState{isLastInService: true},
+			want: 4*s + proxyUpdateDelay},
+		"it has withdrawn, and becomes its node's last": {after: endpointState{withdrawn: true, isLastOnNode: true},
+			want: loadBalancerDelay},
+		"it is unready at first": {before: endpointState{withdrawn: true, isLastOnNode: true},
+			after: endpointState{isLastOnNode: true}, want: loadBalancerDelay},
+		"it is unready all along": {before: endpointState{withdrawn: true, isLastOnNode: true},
+			after: endpointState{withdrawn: true, isLastOnNode: true}, want: proxyUpdateDelay},
+	} {
+		began := time.Now()
+		d := drainer{startedAt: began, lastListedAt: began, lastNewClientAt: began}
+
+		var took time.Duration
+		for state := c.before; !d.update(began.Add(took), state, 0); {
+			took += s
+			if took == 4*s {
+				state = c.after
+			}
+		}
+		if took != c.want {
+			t.Errorf("%s: the pod drains for %s, want %s", name, took, c.want)
+		}
+	}
+}
+
 func TestWhenADrainingPodTurnsUnready(t *testing.T) {
 	const ready, terminating = true, false
 	self := netip.MustParseAddr("fd00::2")
@@ -102,7 +136,7 @@ func TestADrainingPodLeavesItsServiceOnceAndThenWaitsForTheProxies(t *testing.T)
 			wantChanges: []time.Duration{4 * s}, wantDuration: 4*s + proxyUpdateDelay},
 		"the only pod": {protocol: model.UDP, deleted: true, wantDuration: proxyUpdateDelay},
 		"the other pod fails meanwhile": {protocol: model.UDP, deleted: true, otherReadyFor: 5 * s,
-			wantChanges: []time.Duration{4 * s, 6 * s}, wantDuration: 4*s + proxyUpdateDelay},
+			wantChanges: []time.Duration{4 * s, 6 * s}, wantDuration: 5*s + proxyUpdateDelay},
 	} {
 		self := model.Backend{Addr: netip.MustParseAddrPort("[fd00::2]:53"), Protocol: c.protocol, Serving: true,
 			Terminating: c.deleted}
