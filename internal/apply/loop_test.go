@@ -37,14 +37,12 @@ func TestNothingIsProgrammedBeforeTheFirstCompleteSnapshot(t *testing.T) {
 		p, stop := running(t, src, never)
 		defer stop()
 		src.update(func(e *model.Editor) { e.SetService(svc("a", 1)) })
-		time.Sleep(2 * time.Minute) // long enough for an observation
-		synctest.Wait()
+		synctest.Sleep(2 * time.Minute) // long enough for an observation
 		if got, _ := p.seen(); len(got) > 0 {
 			t.Fatalf("programmed %v", got)
 		}
 		src.update((*model.Editor).SetComplete)
-		time.Sleep(time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(time.Millisecond)
 		if got, _ := p.seen(); !slices.Equal(got, []uint64{2}) {
 			t.Errorf("programmed %v, want only revision 2", got)
 		}
@@ -69,10 +67,9 @@ func TestChangesThatComeCloseTogetherAreOneRound(t *testing.T) {
 				defer stop()
 				for range c.count {
 					src.update((*model.Editor).SetComplete)
-					time.Sleep(c.gap)
+					synctest.Sleep(c.gap)
 				}
-				time.Sleep(time.Second)
-				synctest.Wait()
+				synctest.Sleep(time.Second)
 				rounds, _ := p.seen()
 				if len(rounds) != c.want {
 					t.Errorf("%d rounds, want %d", len(rounds), c.want)
@@ -100,9 +97,9 @@ func TestAChangeAfterRestIsAppliedAtOnceAndTheNextAfterOneQuietMillisecond(t *te
 		src.update((*model.Editor).SetComplete)
 		applied(1, "after the first change")
 		src.update((*model.Editor).SetComplete)
-		time.Sleep(time.Millisecond - time.Nanosecond)
+		synctest.Sleep(time.Millisecond - time.Nanosecond)
 		applied(1, "just before the second has rested")
-		time.Sleep(time.Nanosecond)
+		synctest.Sleep(time.Nanosecond)
 		applied(2, "when it has")
 	})
 }
@@ -120,8 +117,7 @@ func TestErrorsAreTriedAgainWithBackOff(t *testing.T) {
 		})
 		defer stop()
 		src.update(func(e *model.Editor) { e.SetComplete(); e.SetService(svc("a", 1)) })
-		time.Sleep(2 * time.Minute)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Minute)
 		var got []time.Duration
 		for len(at) > 0 {
 			got = append(got, <-at)
@@ -134,8 +130,7 @@ func TestErrorsAreTriedAgainWithBackOff(t *testing.T) {
 			t.Fatalf("attempts at %v, want %v", got, want)
 		}
 		src.update(func(e *model.Editor) { e.SetService(svc("a", 2)) })
-		time.Sleep(10 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Millisecond)
 		if len(at) != 1 {
 			t.Error("a change waits for the back-off")
 		}
@@ -150,16 +145,13 @@ func TestBackOffStartsAnewAfterSuccess(t *testing.T) {
 		p, stop := running(t, src, func(step string) bool { return fail.Load() && step == "program all" })
 		defer stop()
 		src.update(func(e *model.Editor) { e.SetComplete(); e.SetService(svc("a", 1)) })
-		time.Sleep(5 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(5 * time.Second)
 		fail.Store(false)
-		time.Sleep(5 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(5 * time.Second)
 		fail.Store(true)
 		before, _ := p.seen()
 		src.update(func(e *model.Editor) { e.SetService(svc("a", 2)) })
-		time.Sleep(150 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(150 * time.Millisecond)
 		after, _ := p.seen()
 		if got := len(after) - len(before); got != 2 {
 			t.Errorf("%d attempts within 150 ms of the change, want the first and one again", got)
@@ -173,16 +165,14 @@ func TestTheKernelIsLookedAtEverySecondAndRepairedIfItDiffers(t *testing.T) {
 		p, stop := running(t, src, never)
 		defer stop()
 		src.update((*model.Editor).SetComplete)
-		time.Sleep(10*time.Second + time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(10*time.Second + time.Millisecond)
 		if attempts, observed := p.seen(); observed != 10 || len(attempts) != 1 {
 			t.Errorf("observed %d times, programmed %d times; want 10 and 1", observed, len(attempts))
 		}
 		p.mu.Lock()
 		p.differs = 1
 		p.mu.Unlock()
-		time.Sleep(3 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(3 * time.Second)
 		if attempts, _ := p.seen(); len(attempts) != 2 {
 			t.Errorf("programmed %d times after a difference, want one more", len(attempts))
 		}
@@ -234,8 +224,7 @@ func TestAPausedLoopRepairsOnlyAfterThePause(t *testing.T) {
 		p.differs = 1
 		p.mu.Unlock()
 		for _, want := range []int{1, 2} {
-			time.Sleep(time.Minute)
-			synctest.Wait()
+			synctest.Sleep(time.Minute)
 			if attempts, _ := p.seen(); len(attempts) != want {
 				t.Errorf("paused: %t, programmed %d times, want %d", paused.Load(), len(attempts), want)
 			}
@@ -261,18 +250,18 @@ func TestProgressTellsSinceWhenTheLoopIsStuck(t *testing.T) {
 			return waiting, time.Since(r)
 		}
 		src.update(func(e *model.Editor) { e.SetComplete(); e.SetService(svc("a", 1)) })
-		time.Sleep(10 * time.Second)
+		synctest.Sleep(10 * time.Second)
 		if w, r := since(); w != 0 || r > 10*time.Second {
 			t.Errorf("all is applied: waiting for %s, reached %s ago", w, r)
 		}
 		fail.Store(true)
 		src.update(func(e *model.Editor) { e.SetService(svc("a", 2)) })
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		if w, _ := since(); w != time.Minute {
 			t.Errorf("programming fails: waiting for %s, want since the change", w)
 		}
 		fail.Store(false)
-		time.Sleep(30 * time.Second)
+		synctest.Sleep(30 * time.Second)
 		if w, _ := since(); w != 0 {
 			t.Errorf("programming works again: waiting for %s", w)
 		}
@@ -280,7 +269,7 @@ func TestProgressTellsSinceWhenTheLoopIsStuck(t *testing.T) {
 		p.mu.Lock()
 		p.stuck = stuck
 		p.mu.Unlock()
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		if w, _ := since(); w < 59*time.Second {
 			t.Errorf("the kernel does not answer: waiting for %s, want about a minute", w)
 		}

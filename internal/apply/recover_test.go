@@ -78,8 +78,7 @@ func TestAPanicInAPhaseIsReportedAndTheComponentIsResetBeforeItGoesOn(t *testing
 			if e := board.Entries()[0]; phase != "observe" && !strings.Contains(e.Error, "panic at apply/recover_test.go") {
 				t.Errorf("%s: the error is %q", phase, e.Error)
 			}
-			time.Sleep(1500 * time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(1500 * time.Millisecond)
 			if e := board.Entries()[0]; e.Error != "" || f.calls[slices.Index(f.calls, phase)+1] != "reset" {
 				t.Errorf("%s: error %q after the calls %q", phase, e.Error, f.calls)
 			}
@@ -134,8 +133,7 @@ func TestACorefileThatPanicsIsSetAsideAndTheLastSettingsStay(t *testing.T) {
 			aside float64
 		}{{"13", 7, 1}, {"20", 20, 0}, {"13", 20, 1}, {"21", 21, 0}} {
 			write(step.ttl)(b)
-			time.Sleep(50 * time.Millisecond) // less than the time to a retry
-			synctest.Wait()
+			synctest.Sleep(50 * time.Millisecond) // less than the time to a retry
 			now, e := b.Current(), board.Entries()[0]
 			all, err := metrics.Gather()
 			if err != nil || s.ttl != step.want || all[0].Metric[0].Gauge.GetValue() != step.aside || e.Error != "" ||

@@ -91,8 +91,7 @@ func (s *stapling) answer(change func(*reply)) {
 // after lets time pass, makes a handshake, and checks it and the number of requests until then.
 func (s *stapling) after(t *testing.T, d time.Duration, stapled bool, asked int) {
 	t.Helper()
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	s.guard.Lock()
 	requests := s.asked
 	s.guard.Unlock()
@@ -170,7 +169,7 @@ func TestStaplesTakeBoundedRoom(t *testing.T) {
 		expect("no issuer, no responder, too large", 0)
 		s.stapleFor(s.chain)
 		expect("a usual chain", 1)
-		time.Sleep(stapleIdleTTL + 2*time.Hour)
+		synctest.Sleep(stapleIdleTTL + 2*time.Hour)
 		expect("without handshakes", 0)
 		for n := range uint32(maxStaples + 1) {
 			s.stapleFor([][]byte{binary.BigEndian.AppendUint32(slices.Clone(ocspAccessMethodDER), n), nil})

@@ -4,7 +4,6 @@ import (
 	"log/slog"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"k8s.io/client-go/tools/record"
 
@@ -19,9 +18,9 @@ func TestObjectsThatArriveTogetherGetNoWarningsAboutEachOther(t *testing.T) {
 		pool := model.ConfigObject{Kind: "IPAddressPool"}
 		alone := &model.LoadBalancing{Objects: []model.ConfigObject{pool}}
 		w.recordConfigEvents(alone, []model.ConfigNote{{Object: pool, Reason: model.NotAdvertised}})
-		time.Sleep(configDebounceDelay / 2)
+		synctest.Sleep(configDebounceDelay / 2)
 		whole, notes := new(*alone), []model.ConfigNote{{Object: pool, Reason: model.NotServed, Text: "lasting"}}
-		time.Sleep(w.recordConfigEvents(whole, notes))
+		synctest.Sleep(w.recordConfigEvents(whole, notes))
 		again := w.recordConfigEvents(whole, notes)
 		if synctest.Wait(); again != 0 || len(events.Events) != 1 {
 			t.Fatalf("%d Events, and another round is due in %s", len(events.Events), again)

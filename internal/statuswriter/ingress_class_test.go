@@ -60,8 +60,7 @@ func TestProblemsOfAClassAreLoggedOnceAndPodsServeAllTheirClasses(t *testing.T) 
 				return NewIngressWriter(IngressConfig{API: api, Pods: &IngressPods{Service: ProxyService}}).Run
 			}, svc, slice, newAPIIngress("site", "nginx"), newAPIIngress("wiki", "inner"))
 		w.patchIngress("wiki", `{"metadata": {"annotations": {"a": "b"}}}`)
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		w.expectStatus(map[string]string{"site": "172.30.0.200", "wiki": "lb.example.com"})
 		for _, text := range []string{"no-such-key", "large-client-header-buffers", "--ingress-class inner --take-over-class inner"} {
 			if n := strings.Count(log.String(), text); n != 1 {

@@ -64,7 +64,7 @@ func (w *ingressWorld) updateSlice(s *discoveryv1.EndpointSlice) {
 		metav1.UpdateOptions{}); err != nil {
 		w.t.Fatal(err)
 	}
-	time.Sleep(10 * time.Second)
+	synctest.Sleep(10 * time.Second)
 }
 
 func TestWhichAddressTheIngressesOfIngressNginxShow(t *testing.T) {
@@ -101,9 +101,9 @@ func TestTheStatusStaysWhileIngressNginxRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startTakeOver(t, "", balancer(oldFront, oldAddress), webSlice(oldFront, model.SelectorController, "10.244.1.1"))
 		w.updateSlice(webSlice(oldFront, model.SelectorController))
-		time.Sleep(ingressNginxRestartTimeout - 20*time.Second)
+		synctest.Sleep(ingressNginxRestartTimeout - 20*time.Second)
 		w.expectStatus(map[string]string{"old": oldAddress})
-		time.Sleep(20 * time.Second)
+		synctest.Sleep(20 * time.Second)
 		w.expectStatus(map[string]string{"old": ownAddress})
 	})
 }

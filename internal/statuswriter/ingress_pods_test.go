@@ -40,7 +40,7 @@ func startWriter(t *testing.T, policy source.AdminRestrictions, writer func(API)
 		_ = writer(API{Client: w.client, Source: w.builder, Board: new(status.Board), Log: slog.New(slog.DiscardHandler),
 			Events: recorder})(t.Context())
 	})
-	time.Sleep(time.Minute)
+	synctest.Sleep(time.Minute)
 	return w
 }
 
@@ -123,7 +123,7 @@ func TestPodsWriteTheAddressOfTheirServiceIntoTheirIngresses(t *testing.T) {
 					t.Errorf("an Event says that there is no address: %t", told)
 				}
 				w.patchIngress("site", `{"spec": {"ingressClassName": "inner"}}`)
-				time.Sleep(time.Minute)
+				synctest.Sleep(time.Minute)
 				w.expectStatus(map[string]string{"site": ""})
 			})
 		})
@@ -151,13 +151,13 @@ func TestPodsLeaveTheStatusToAgentsThatStillServe(t *testing.T) {
 		for _, name := range []string{"site", "old"} {
 			w.patchIngress(name, `{"status": {"loadBalancer": {"ingress": [{"ip": "172.30.0.250"}]}}}`)
 		}
-		time.Sleep(time.Hour)
+		synctest.Sleep(time.Hour)
 		w.expectStatus(map[string]string{"site": "172.30.0.250", "old": "172.30.0.250"})
 		if err := w.client.CoreV1().Services(ProxyService.Namespace).Delete(t.Context(), ProxyService.Name,
 			metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Second)
+		synctest.Sleep(time.Second)
 		w.expectStatus(map[string]string{"site": "172.30.0.200", "old": "172.30.0.200"})
 	})
 }
@@ -171,12 +171,12 @@ func TestPodsRepairAStatusLessAndLessOften(t *testing.T) {
 				rounds++
 				w.patchIngress("site", `{"status": {"loadBalancer": {"ingress": []}}}`)
 			}
-			time.Sleep(time.Second)
+			synctest.Sleep(time.Second)
 		}
 		if rounds < 2 || rounds > 12 {
 			t.Errorf("the status was written %d times", rounds)
 		}
-		time.Sleep(maxRepairDelay)
+		synctest.Sleep(maxRepairDelay)
 		w.expectStatus(map[string]string{"site": "172.30.0.200"})
 	})
 }

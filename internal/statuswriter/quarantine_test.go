@@ -44,8 +44,7 @@ func TestAWriterTriesAgainAfterAPanic(t *testing.T) {
 			Name: "coredns"},
 			Data: map[string]string{"Corefile": ". {\n}\n"}})
 		b.Update(func(b *source.Batch) { b.DNSConfigs.Set(c) })
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		if panics != -1 {
 			t.Errorf("the Corefile was checked %d times, want once more after the panic", 1-panics)
 		}

@@ -47,7 +47,7 @@ func run(t *testing.T, test func(*world)) {
 		w.measureCPU = w.measure
 		go w.Run(t.Context())
 		test(w)
-		time.Sleep(time.Minute) // for the last List
+		synctest.Sleep(time.Minute) // for the last List
 	})
 }
 
@@ -115,7 +115,7 @@ func (w *world) program(namespace string, port uint16) (publish func()) {
 
 func (w *world) expectOpen(after time.Duration, want ...uint16) {
 	w.t.Helper()
-	time.Sleep(after)
+	synctest.Sleep(after)
 	w.table.Lock()
 	defer w.table.Unlock()
 	if !slices.EqualFunc(w.open, want, func(c model.Connection, port uint16) bool { return c.Backend.Port() == port }) {
@@ -132,7 +132,7 @@ func TestOneListServesAllServices(t *testing.T) {
 		if n := w.lists.Load(); n != 1 || len(w.History()) != 2 {
 			t.Errorf("%d lists have ended %v", n, w.History())
 		}
-		time.Sleep(HistoryTTL)
+		synctest.Sleep(HistoryTTL)
 		if n := w.lists.Load(); n != 1 || len(w.History()) > 0 {
 			t.Errorf("later: %d lists, and the history %v", n, w.History())
 		}
@@ -144,7 +144,7 @@ func TestAFlappingLabelTakesAtMostATwentiethOfTheTime(t *testing.T) {
 		const flaps, pause = 6000, 50 * time.Millisecond
 		for i := range uint16(flaps) {
 			w.program("shop", i)()
-			time.Sleep(pause)
+			synctest.Sleep(pause)
 		}
 		if busy := time.Duration(w.lists.Load()) * listTime; busy > flaps*pause/20 {
 			t.Errorf("lists took %s of %s", busy, flaps*pause)
@@ -196,7 +196,7 @@ func (w *world) flap(namespaces []string, from, seconds uint16) {
 	for port := from; port < from+seconds; port++ {
 		for _, namespace := range namespaces {
 			w.program(namespace, port)()
-			time.Sleep(time.Second / time.Duration(len(namespaces)))
+			synctest.Sleep(time.Second / time.Duration(len(namespaces)))
 		}
 	}
 }
@@ -247,7 +247,7 @@ func TestAllNamespacesTogetherUseATenthOfACPU(t *testing.T) {
 		start := time.Now()
 		for _, namespace := range tenants(600) { // each one stays within its own budget
 			w.program(namespace, 1)()
-			time.Sleep(time.Second)
+			synctest.Sleep(time.Second)
 		}
 		used, limit := time.Duration(w.lists.Load())*listTime, time.Since(start)/10+4*time.Second+listTime
 		if used > limit {
@@ -272,15 +272,15 @@ func TestAnotherNamespacesSweepSparesABriefAbsence(t *testing.T) {
 		w.idle.Store(true)
 		w.program("shop", 1)()
 		w.program("blog", 2)()
-		time.Sleep(time.Second)
+		synctest.Sleep(time.Second)
 
 		for absentAfter := time.Duration(0); absentAfter < 3*batchDelay; absentAfter += batchDelay / 10 {
 			w.program("blog", 10+uint16(absentAfter.Milliseconds()))()
-			time.Sleep(absentAfter)
+			synctest.Sleep(absentAfter)
 			w.program("shop", 3)()
-			time.Sleep(batchDelay / 2)
+			synctest.Sleep(batchDelay / 2)
 			w.program("shop", 1)()
-			time.Sleep(time.Second)
+			synctest.Sleep(time.Second)
 		}
 		for _, e := range w.History() {
 			if e.Backend.Port() == 1 {

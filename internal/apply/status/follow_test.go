@@ -23,12 +23,12 @@ func TestAComponentIsBehindFromTheFirstRevisionThatItHasNotApplied(t *testing.T)
 		b, source := new(Board), &revisions{changed: make(chan struct{})}
 		b.Report("node1", "nftables", 0, nil)
 		go b.Follow(t.Context(), source)
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		first := time.Now()
 		for range 2 {
 			source.newest.Add(1)
 			source.changed <- struct{}{}
-			time.Sleep(time.Minute)
+			synctest.Sleep(time.Minute)
 		}
 		if got := b.Entries()[0].BehindSince; !got.Equal(first) {
 			t.Errorf("behind since %s, want %s", got, first)

@@ -35,7 +35,7 @@ func TestBoardSaysWhatWasReachedAndSinceWhen(t *testing.T) {
 			if got != s.want {
 				t.Errorf("step %d: %s, want %s", i, got, s.want)
 			}
-			time.Sleep(time.Second)
+			synctest.Sleep(time.Second)
 		}
 	})
 }
@@ -53,7 +53,7 @@ func TestBoardSaysSinceWhenAComponentIsBehind(t *testing.T) {
 			if got != want {
 				t.Errorf("behind since %s, want %s", got, want)
 			}
-			time.Sleep(time.Second)
+			synctest.Sleep(time.Second)
 		}
 		b.SetLatestRevision(1)
 		b.Report("node1", "dns", 1, nil)

@@ -25,7 +25,7 @@ func TestALateLeaseCountsAsRenewedOnlyWhileItsNodeIsAlive(t *testing.T) {
 			{"Lease deleted", time.Second, "", false, 3},
 			{"back", time.Second, "9", true, 4},
 		} {
-			time.Sleep(step.after)
+			synctest.Sleep(step.after)
 			r.isNodeAlive = func(string) bool { return step.alive }
 			if got := r.observe("node1", step.version); got != step.want {
 				t.Errorf("%s: %d renewals, want %d", step.what, got, step.want)

@@ -70,7 +70,7 @@ func TestANodeRejectsWhatItCannotRunWithKubernetesReasons(t *testing.T) {
 					t.Errorf("events %q", b.events.texts)
 				}
 				b.sync()
-				time.Sleep(time.Second)
+				synctest.Sleep(time.Second)
 				if n := b.runtime.CallCount("RunPodSandbox"); n != 0 {
 					t.Errorf("%d sandboxes were made", n)
 				}
@@ -126,7 +126,7 @@ func TestAPodThatRanBeforeIsNotJudgedAgain(t *testing.T) {
 		second.build()
 		second.start()
 		defer second.stop()
-		time.Sleep(5 * time.Second)
+		synctest.Sleep(5 * time.Second)
 		if s := second.pod().Status; s.Phase != v1.PodRunning {
 			t.Errorf("status %+v", s)
 		}

@@ -39,7 +39,7 @@ func TestPodsStartAfterPowerCutsThatSetTheClockBack(t *testing.T) {
 			b.within(5*time.Second, "initializing", func() bool { return b.runtime.IsRunning("i") })
 			b.runtime.ExitContainer("i", 0)
 			b.within(5*time.Second, "running", b.restartedTo(boot))
-			time.Sleep(time.Minute)
+			synctest.Sleep(time.Minute)
 			if want = append(want, "i", "a"); !slices.Equal(b.runtime.StartedContainers(), want) || !b.runtime.IsRunning("a") {
 				t.Fatalf("started %q, want %q; events %q", b.runtime.StartedContainers(), want, b.events.texts)
 			}
@@ -78,7 +78,7 @@ func TestTheBackOffOfARestartIgnoresAnEndInTheFuture(t *testing.T) {
 		synctest.Wait()
 		b.runtime.ExitContainer("a", 1)
 		b.runtime.SetClockBack(5 * time.Minute)
-		time.Sleep(9 * time.Second)
+		synctest.Sleep(9 * time.Second)
 		if b.runtime.IsRunning("a") {
 			t.Error("restarted without a back-off")
 		}
@@ -108,7 +108,7 @@ func TestAStartInTheFutureDelaysNeitherProbesNorTheDeadline(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.rebirth()
-		time.Sleep(11 * time.Second)
+		synctest.Sleep(11 * time.Second)
 		if !b.pod().Status.ContainerStatuses[0].Ready {
 			t.Error("not ready after the initial delay")
 		}

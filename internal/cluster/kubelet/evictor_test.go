@@ -66,7 +66,7 @@ func TestAPodThatUsesTooMuchOfTheDiskIsEvicted(t *testing.T) {
 					t.Fatal(err)
 				}
 				if c.message == "" {
-					time.Sleep(5 * storageCheckInterval)
+					synctest.Sleep(5 * storageCheckInterval)
 					if !b.running() {
 						t.Errorf("status %+v", b.pod().Status)
 					}
@@ -158,7 +158,7 @@ func TestOfAllNodesThePodThatTakesMostOfAFullDiskIsEvicted(t *testing.T) {
 		filled.Store(true)
 		large.within(time.Minute, "evicted", func() bool { return large.pod().Status.Phase == v1.PodFailed })
 		large.sync()
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		if s := large.pod().Status; s.Reason != eviction.Reason || disruptionCondition(&s) == nil ||
 			!strings.HasPrefix(s.Message, "The node was low on resource: ephemeral-storage. Threshold quantity: ") {
 			t.Errorf("status %+v", s)
@@ -176,7 +176,7 @@ func TestOfAllNodesThePodThatTakesMostOfAFullDiskIsEvicted(t *testing.T) {
 		if !d.evictor.hasDiskPressure() || admitted() {
 			t.Errorf("a minute later DiskPressure is %t, and a new pod is admitted: %t", d.evictor.hasDiskPressure(), admitted())
 		}
-		time.Sleep(pressureTransitionDelay)
+		synctest.Sleep(pressureTransitionDelay)
 		if d.evictor.hasDiskPressure() || !admitted() {
 			t.Errorf("long after it DiskPressure is %t, and a new pod is admitted: %t", d.evictor.hasDiskPressure(), admitted())
 		}
@@ -200,7 +200,7 @@ func TestAPodThatHasEndedGivesItsSpaceBeforeOthersAreEvicted(t *testing.T) {
 		ended.sync()
 		filled.Store(true)
 		ended.within(time.Minute, "removed", func() bool { return ended.removed("a") })
-		time.Sleep(2 * maxSyncInterval)
+		synctest.Sleep(2 * maxSyncInterval)
 		if s := ended.pod().Status; s.Phase != v1.PodSucceeded || s.ContainerStatuses[0].State.Terminated == nil ||
 			s.ContainerStatuses[0].State.Terminated.ExitCode != 0 {
 			t.Errorf("its status became %+v", s)

@@ -38,7 +38,7 @@ func TestAnHTTPHookAwaitsAShortResponseAndStaysAtItsHost(t *testing.T) {
 	for path, want := range map[string]time.Duration{"save": work, "endless": 0, "large": 0, "here": work, "away": 0} {
 		t.Run(path, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				defer time.Sleep(2 * work) // lets serve end
+				defer synctest.Sleep(2 * work) // lets serve end
 				var dialled []string
 				hooks := hookRunner{dial: func(_ context.Context, _, address string) (net.Conn, error) {
 					dialled = append(dialled, address)

@@ -85,7 +85,7 @@ func TestOldInstancesLeaveNoLogs(t *testing.T) {
 			b.runtime.ExitContainer("a", 1)
 		}
 		b.within(10*time.Minute, "running", b.restartedTo(5))
-		time.Sleep(time.Second)
+		synctest.Sleep(time.Second)
 		left := readDirNames(logs, b.cfg.Log)
 		if want := []string{"4.log", "4.log.20260102-030405"}; !slices.Equal(left, want) {
 			t.Errorf("logs %q, want %q", left, want)

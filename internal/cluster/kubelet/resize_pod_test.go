@@ -191,7 +191,7 @@ func TestMemoryInUseIsNotTakenFromAPod(t *testing.T) {
 		b.build()
 		b.k.pods.deps.cgroupOps.readUsage = used // as for the life before
 		b.start()
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		if !b.shares("500m", "64Mi")() || !refused() || !since.Equal(new(b.progress().LastTransitionTime)) {
 			t.Errorf("the pod has %+v, and says %+v", b.share(), b.pod().Status)
 		}
@@ -210,7 +210,7 @@ func TestANewLifeSetsAPodsLimitsOnceAndSaysNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newSharing(t, nil)
 		defer func() { b.stop() }()
-		time.Sleep(time.Second)
+		synctest.Sleep(time.Second)
 		b.cgroups.Store(b.k.pods.deps.runtime.podCgroup(b.id),
 			cgroup.Limits{CPUShares: 2, CPUQuota: 10_000, CPUPeriod: 100_000,
 				Memory: 128 << 20})
@@ -221,7 +221,7 @@ func TestANewLifeSetsAPodsLimitsOnceAndSaysNothing(t *testing.T) {
 		b.k.pods.deps.cgroupOps.readUsage = func(string) (cgroup.Usage, error) { return cgroup.Usage{Memory: 1 << 20}, nil }
 		b.limits = nil
 		b.start()
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		if !b.shares("500m", "64Mi")() || len(b.limits) != 2 { // raised, then as it is to be
 			t.Errorf("the pod was given %+v", b.limits)
 		}
@@ -241,7 +241,7 @@ func TestAWishWhileNobodyIsThereIsNotThePromise(t *testing.T) {
 		})
 		b.rebirth()
 		b.within(time.Second, "told", b.pending(v1.PodReasonInfeasible))
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		if s := b.pod().Status; !b.shares("500m", "64Mi")() || s.AllocatedResources.Cpu().String() != "100m" {
 			t.Errorf("the pod has %+v, and says %+v", b.share(), s)
 		}
@@ -252,7 +252,7 @@ func TestTheStartOfAPodTellsItsResourcesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newSharing(t, nil)
 		defer b.stop()
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		told := 0
 		for _, s := range b.writes() {
 			if s.Resources != nil || s.AllocatedResources != nil {
@@ -319,7 +319,7 @@ func TestAFailureIsTriedAgainEachFiveSecondsAndNoSooner(t *testing.T) {
 			return cgroup.Usage{Memory: 60<<20 + uses.Add(1)}, nil
 		}
 		b.wish("500m", "48Mi")
-		for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+		for end := time.Now().Add(time.Minute); time.Now().Before(end); synctest.Sleep(100 * time.Millisecond) {
 			b.sync() // as the watch does after each write of the status
 		}
 		if n := uses.Load(); n < 2*11 || n > 2*13 { // of the pod and of its container

@@ -89,7 +89,7 @@ func TestAResizeNeedsNoRestart(t *testing.T) {
 			}
 		}
 		b.rebirth() // which knows what the container has by now
-		time.Sleep(2 * time.Second)
+		synctest.Sleep(2 * time.Second)
 		if n := b.runtime.CallCount("UpdateContainerResources"); n != 1 || !b.has("200m", "128Mi")() {
 			t.Errorf("%d updates, status %+v", n, b.pod().Status.ContainerStatuses[0].Resources)
 		}
@@ -121,7 +121,7 @@ func TestAResizeBeyondTheNodeIsInfeasible(t *testing.T) {
 		b.within(time.Second, "told", b.pending(v1.PodReasonInfeasible))
 		b.rebirth() // the wish is not the promise
 		b.runtime.ExitContainer("a", 1)
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		if !b.has("100m", "64Mi")() || !b.pending(v1.PodReasonInfeasible)() {
 			t.Errorf("started again it has %+v", b.pod().Status)
 		}
@@ -142,10 +142,10 @@ func TestAResizeWaitsForRoom(t *testing.T) {
 		other.Spec.Containers[0].Name = "b"
 		other.Spec.Containers[0].Resources.Requests = list("7", "32Mi")
 		b.k.onPodUpdated(b.ctx, other)
-		time.Sleep(time.Second)
+		synctest.Sleep(time.Second)
 		b.ask("4", "64Mi") // of 8
 		b.within(time.Second, "told", b.pending(v1.PodReasonDeferred))
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		if n := b.events.count("ResizeDeferred"); n != 1 || !b.has("100m", "64Mi")() {
 			t.Errorf("told %d times, it has %+v", n, b.pod().Status.ContainerStatuses[0].Resources)
 		}

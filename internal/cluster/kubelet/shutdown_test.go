@@ -89,7 +89,7 @@ func TestAHeldKubeletNeitherRestartsNorReportsUntilTheLastHoldEnds(t *testing.T)
 			b.k.PauseSync(ctx)
 		}
 		b.runtime.ExitContainer("a", 0)
-		time.Sleep(time.Hour - time.Second)
+		synctest.Sleep(time.Hour - time.Second)
 		if b.runtime.IsRunning("a") || !b.restartedTo(0)() {
 			t.Errorf("the kubelet has acted: %+v", b.pod().Status)
 		}

@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -32,7 +31,7 @@ func TestATrialTellsABrokenPodFromABrokenMachine(t *testing.T) {
 		expect("a broken pod", 1)
 		c.sandboxFailed.Store(true)
 		expect("the same pod again", 1)
-		time.Sleep(minTrialInterval)
+		synctest.Sleep(minTrialInterval)
 		machine = unix.EROFS
 		expect("a broken machine", 2)
 		expect("no pod tries any more", 3)

@@ -117,7 +117,7 @@ func TestTheStatusOfAPodThatIsGoneIsDropped(t *testing.T) {
 				if err := w.waitWritten(context.Background(), pod.UID); err != nil {
 					t.Error(err)
 				}
-				time.Sleep(time.Minute)
+				synctest.Sleep(time.Minute)
 				if patches() != 1 {
 					t.Errorf("%d tries", patches())
 				}
@@ -240,8 +240,7 @@ func TestTheNodeControllerDoesNotHaveTheLastWord(t *testing.T) {
 				api.setReady(v1.ConditionFalse)
 				moment(controller)
 			}
-			time.Sleep(time.Second)
-			synctest.Wait()
+			synctest.Sleep(time.Second)
 			if s := api.pod.Status; s.Phase != v1.PodRunning || s.Conditions[0].Status != v1.ConditionTrue ||
 				len(s.Conditions) != 2 {
 				t.Errorf("seed %d: %+v", seed, s)

@@ -232,7 +232,7 @@ func TestBackOffOfRestartsDoublesFrom10To300Seconds(t *testing.T) {
 				t.Errorf("restart %d took %v, want %ds", i+1, took, seconds)
 			}
 		}
-		time.Sleep(11 * time.Minute) // quiet
+		synctest.Sleep(11 * time.Minute) // quiet
 		ended := time.Now()
 		b.runtime.ExitContainer("a", 1)
 		b.within(5*time.Second, "restarted at once after a quiet time", b.restartedTo(int32(len(want))+1))
@@ -261,7 +261,7 @@ func TestBackOffOfPullsDoublesFrom10To300Seconds(t *testing.T) {
 			if n > len(at) {
 				at = append(at, int(time.Since(start).Seconds()))
 			}
-			time.Sleep(100 * time.Millisecond)
+			synctest.Sleep(100 * time.Millisecond)
 		}
 		if want := "[0 10 30 70 150 310 610 910]"; fmt.Sprint(at) != want {
 			t.Errorf("pulled after %v seconds, want %s", at, want)
@@ -290,7 +290,7 @@ func TestAPodComesUpAndGoesAwayInSpiteOfFaults(t *testing.T) {
 				b.delete(5)
 				b.within(30*time.Minute, "gone", b.gone)
 				b.sync()
-				for deadline := time.Now().Add(30 * time.Minute); !b.runtime.IsEmpty(); time.Sleep(time.Second) {
+				for deadline := time.Now().Add(30 * time.Minute); !b.runtime.IsEmpty(); synctest.Sleep(time.Second) {
 					if time.Now().After(deadline) {
 						t.Fatal("the runtime still has something")
 					}
@@ -345,7 +345,7 @@ func TestAGraceThatBeganInAnEarlierLifeGoesOn(t *testing.T) {
 		b.within(time.Second, "running", b.running)
 		start := time.Now()
 		b.delete(30)
-		time.Sleep(20 * time.Second)
+		synctest.Sleep(20 * time.Second)
 		b.rebirth()
 		b.within(time.Minute, "gone", b.gone)
 		if took := time.Since(start); took < 29*time.Second || took > 33*time.Second {
@@ -396,11 +396,11 @@ func TestAPodWhoseImageIsLoadedStartsAtOnce(t *testing.T) {
 		b := newBench(t, pod, 1)
 		b.start()
 		defer b.stop()
-		time.Sleep(5 * time.Minute)
+		synctest.Sleep(5 * time.Minute)
 		pulls := b.images.PullCount()
 		b.images.Publish("late:latest")
 		b.k.NotifyImagesLoaded([]string{"docker.io/library/other:latest"})
-		time.Sleep(time.Second)
+		synctest.Sleep(time.Second)
 		if n := b.images.PullCount(); n != pulls || b.running() {
 			t.Errorf("another image was loaded, and it was pulled %d times more", n-pulls)
 		}

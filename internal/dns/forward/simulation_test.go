@@ -62,7 +62,7 @@ func simulate(t *testing.T, name string, test func(*simulation)) {
 		synctest.Test(t, func(t *testing.T) {
 			s := &simulation{t: t, f: New(Config{Log: discard})}
 			s.f.dial = s.dial
-			defer time.Sleep(time.Hour) // until the slowest mock has answered
+			defer synctest.Sleep(time.Hour) // until the slowest mock has answered
 			defer s.f.Close()
 			test(s)
 		})

@@ -79,8 +79,7 @@ func TestSecondAttemptsOpenNoMoreSocketsThanTheLimitAllows(t *testing.T) {
 		}
 		most := int64(0)
 		for range 1000 {
-			time.Sleep(time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(time.Millisecond)
 			most = max(most, p.openSockets.Load())
 		}
 		if most < questions || most > p.maxSockets() || p.openSockets.Load() != 0 {

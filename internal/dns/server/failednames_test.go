@@ -114,7 +114,7 @@ func (p *pod) keepLookingUp(names ...string) {
 		for _, name := range names {
 			p.lookUp(name)
 		}
-		time.Sleep(2 * time.Second)
+		synctest.Sleep(2 * time.Second)
 	}
 }
 
@@ -264,7 +264,7 @@ func TestAReplicaRemembersOneSuccess(t *testing.T) {
 		p := newPod(t, "default", "")
 		p.sees = onlyClusterNames
 		p.lookUp("nas")
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		p.wantFailures() // one lookup is too little, although default/nas-api is similar
 
 		p.query("nas.default.svc.cluster.local.", mdns.TypeA)
@@ -290,11 +290,11 @@ func TestAFailedNameEnds(t *testing.T) {
 				t.Errorf("got %+v, want %+v from %s", names, want, p.addr)
 			}
 
-			time.Sleep(observed.Retention)
+			synctest.Sleep(observed.Retention)
 			p.lookUp("jaeger")
 			p.wantFailures("default/jaeger x1")
 
-			time.Sleep(observed.Retention)
+			synctest.Sleep(observed.Retention)
 			p.wantFailures()
 		})
 	})
@@ -317,7 +317,7 @@ func TestAFailedNameEnds(t *testing.T) {
 			p.wantFailures("default/api x1 default/api-v2")
 
 			p.search = append(p.search, "example.com.")
-			time.Sleep(time.Minute)
+			synctest.Sleep(time.Minute)
 			p.lookUp("api")
 			p.wantFailures()
 		})

@@ -89,7 +89,7 @@ func TestOneListAnswersAllSelectionsAndFollowsChanges(t *testing.T) {
 			}
 		}
 		before := m.Generation()
-		time.Sleep(time.Hour)
+		synctest.Sleep(time.Hour)
 		if m.Generation() != before {
 			t.Error("a quiet cluster has changed")
 		}
@@ -148,7 +148,7 @@ func TestAKindThatIsRemovedHasNoObjectsAndIsNoOutage(t *testing.T) {
 			return true, nil, removed
 		})
 		events.Error(&removed.ErrStatus)
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		if expect(t, m, "bank", ""); m.Ping(t.Context()) != nil {
 			t.Error(m.Ping(t.Context()))
 		}
@@ -173,7 +173,7 @@ func TestAnAccountForOneNamespaceGetsThatUntilItGetsMore(t *testing.T) {
 			t.Errorf("%v, %d lists", err, lists(api))
 		}
 		everywhere.Store(true)
-		time.Sleep(ResponseCacheTTL)
+		synctest.Sleep(ResponseCacheTTL)
 		expect(t, m, "shop", "shop/cart shop/web-1 shop/web-2")
 	})
 }
@@ -184,7 +184,7 @@ func TestWithoutTheRightToWatchItListsOnceAMinute(t *testing.T) {
 		api.PrependWatchReactor("*", clienttesting.DefaultWatchReactor(nil, forbidden))
 		expect(t, m, "bank", "bank/web-1")
 		add(t, api, pod("bank", "new", "new", ""))
-		time.Sleep(10 * time.Minute)
+		synctest.Sleep(10 * time.Minute)
 		expect(t, m, "bank", "bank/new bank/web-1")
 		if err := m.Ping(t.Context()); err != nil || lists(api) != 11 ||
 			!slices.Equal(m.PolledResources(), []string{"pods in the whole cluster"}) {
@@ -211,13 +211,13 @@ func TestAnOutageIsReportedAndItsChangesArriveAfterIt(t *testing.T) {
 		down.Store(true)
 		first.Stop()
 		add(t, api, pod("bank", "new", "new", ""))
-		time.Sleep(time.Hour)
+		synctest.Sleep(time.Hour)
 		expect(t, m, "bank", "bank/web-1")
 		if err := m.Ping(t.Context()); !errors.Is(err, refused) {
 			t.Errorf("during the outage: %v", err)
 		}
 		down.Store(false)
-		time.Sleep(listRetryDelay)
+		synctest.Sleep(listRetryDelay)
 		expect(t, m, "bank", "bank/new bank/web-1")
 		if err := m.Ping(t.Context()); err != nil {
 			t.Errorf("after the outage: %v", err)
@@ -281,7 +281,7 @@ func TestOtherAnswersAreRepeatedForAWhileButFailuresAreNot(t *testing.T) {
 			if got := ask(); got != want {
 				t.Errorf("%q, want %q", got, want)
 			}
-			time.Sleep(ResponseCacheTTL / 2)
+			synctest.Sleep(ResponseCacheTTL / 2)
 		}
 	})
 }

@@ -121,7 +121,7 @@ func (s *site) handler() http.Handler {
 
 // look returns the state after the next list of connections.
 func (s *site) look(query string) dashboard.State {
-	time.Sleep(5 * time.Second)
+	synctest.Sleep(5 * time.Second)
 	state := ask[dashboard.State](s.t, s.handler(), "/state?"+query)
 	if !strings.Contains(query, "text=") && !strings.Contains(query, "focus=") { // those narrow only the map
 		s.expectAgreement(state)
@@ -173,9 +173,9 @@ func TestAConnectionOutlivesItsPodAndIsForgottenLater(t *testing.T) {
 			s.t.Errorf("a click asks from %s", from)
 		}
 		s.flows = nil
-		time.Sleep(9 * time.Minute)
+		synctest.Sleep(9 * time.Minute)
 		s.expect("", edge)
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		s.expect("")
 	})
 }
@@ -225,7 +225,7 @@ func TestUnansweredConnectionsFailWhileNewOnesCome(t *testing.T) {
 		}
 
 		// Conntrack still lists the three.
-		time.Sleep(20 * time.Second)
+		synctest.Sleep(20 * time.Second)
 		s.expect("", "Deployment cart > Service web fails")
 		s.expect("", "Deployment cart > Service web passes")
 	})
@@ -245,11 +245,11 @@ func TestADenialIsAWarningAtOnceAndAFailureWhileItsPacketsGrow(t *testing.T) {
 			s.t.Errorf("clicks ask for %s and %s", a, b)
 		}
 
-		time.Sleep(5 * time.Second)
+		synctest.Sleep(5 * time.Second)
 		s.flows[1].Packets += 2
 		s.expect("", "Deployment cart > Service api doubtful", "Deployment cart > outside fails")
 
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		s.flows[1].Packets += 3
 		s.expect("", "Deployment cart > Service api passes", "Deployment cart > outside fails")
 	})
@@ -259,7 +259,7 @@ func TestACuredConnectionOfTheProxyPassesAtOnce(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.flows = []flows.Flow{denial("10.1.0.0", "10.1.0.4:8080")}
 		s.expect("", "Ingress proxy > Service api doubtful")
-		time.Sleep(5 * time.Second)
+		synctest.Sleep(5 * time.Second)
 		s.flows[0].Packets += 2
 		s.expect("", "Ingress proxy > Service api fails")
 		s.expect("", "Ingress proxy > Service api fails")
@@ -343,7 +343,7 @@ func TestAFloodOfConnectionsIsBoundedAndHidesNoFailure(t *testing.T) {
 		s.broken(model.NoEndpoints, "Service", "zebra", "spec.selector")
 		s.flows = append(s.flows, denial("10.1.0.3", "10.1.0.4:8080"))
 		s.look("")
-		time.Sleep(5 * time.Second)
+		synctest.Sleep(5 * time.Second)
 		s.flows[len(s.flows)-1].Packets += 2
 		m := s.look("").Map
 		if len(m.Boxes) != dashboard.MaxBoxes || len(m.Edges) != dashboard.MaxEdges ||
@@ -407,7 +407,7 @@ func TestRecentArrowsTurnRedWhenTheirPortOrServiceIsGone(t *testing.T) {
 		}
 		s.flows = []flows.Flow{flow("10.1.0.1", "default/web", 81)}
 		s.expect("", "Deployment cart > Service api fails", "Deployment cart > Service web passes")
-		time.Sleep(110 * time.Second)
+		synctest.Sleep(110 * time.Second)
 		s.expect("", "Deployment cart > Service api doubtful", "Deployment cart > Service web passes")
 	})
 }
@@ -417,7 +417,7 @@ func TestRemovingAServiceThatNoPodUsesAnyMoreIsNoProblem(t *testing.T) {
 		"the client's pod is replaced": func(s *site) { s.pods = s.pods[1:] },
 		"the client stopped a minute ago": func(s *site) {
 			s.flows[0].State = "time wait"
-			time.Sleep(time.Minute)
+			synctest.Sleep(time.Minute)
 		},
 	} {
 		t.Run(scenario, func(t *testing.T) {

@@ -179,6 +179,6 @@ func countChecks(t *testing.T, pages int, busy bool, duration time.Duration) int
 	for range pages {
 		go page.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodGet, "/events", nil))
 	}
-	time.Sleep(time.Hour)
+	synctest.Sleep(time.Hour)
 	return checks.Load()
 }

@@ -230,7 +230,7 @@ func TestTwoRunsDoNotWorkAtOnce(t *testing.T) {
 		w := newWorld(t)
 		first := make(chan error)
 		go func() { first <- Run(background, w.config(Switch)) }()
-		time.Sleep(time.Second)
+		synctest.Sleep(time.Second)
 		second := w.config(Revert)
 		second.Progress = &strings.Builder{}
 		wantError(t, Run(background, second), "another migration is in progress")
@@ -239,7 +239,7 @@ func TestTwoRunsDoNotWorkAtOnce(t *testing.T) {
 		}
 
 		go func() { first <- Run(background, w.config(Revert)) }()
-		time.Sleep(time.Second)
+		synctest.Sleep(time.Second)
 		must(w.api.CoordinationV1().Leases(preflight.SystemNamespace).Patch(background,
 			preflight.JournalName, types.MergePatchType,
 			[]byte(`{"spec":{"holderIdentity":"other"}}`), metav1.PatchOptions{}))

@@ -62,7 +62,7 @@ func TestRevertWhenNoAgentHasStarted(t *testing.T) {
 
 func TestRevertNamesTheRulesThatItCannotRemove(t *testing.T) {
 	for name, prepare := range map[string]func(*world){
-		"replaced pods":               func(w *world) { time.Sleep(time.Hour); w.loseImage() },
+		"replaced pods":               func(w *world) { synctest.Sleep(time.Hour); w.loseImage() },
 		"uninstalled":                 func(w *world) { w.run(Switch); w.uninstall() },
 		"interrupted and uninstalled": func(w *world) { w.run(Switch); w.killedAt(Revert, 2); w.uninstall() },
 	} {
@@ -117,7 +117,7 @@ func TestRevertRemovesTheRulesOfDeadAgentsBeforeItMovesDNS(t *testing.T) {
 		bubble(t, layout, func(t *testing.T) {
 			w := newWorld(t, layouts[layout]...)
 			w.run(Switch)
-			time.Sleep(time.Hour)
+			synctest.Sleep(time.Hour)
 			w.set(func() {
 				w.outage, w.stuck = true, agent
 				w.delete(slices.DeleteFunc(w.pods(), func(p corev1.Pod) bool { return p.Labels[preflight.NameLabel] != agent }))

@@ -175,14 +175,14 @@ func TestIdleConnectionsExpire(t *testing.T) {
 		for range 2 {
 			ours, _ := net.Pipe()
 			idle.put(&backendConn{socket: &wire.BackendConn{Conn: &wire.Conn{Conn: ours}}})
-			time.Sleep(40 * time.Second)
+			synctest.Sleep(40 * time.Second)
 		}
 		for _, want := range []int{1, 0} { // after 80 s and 120 s
 			synctest.Wait()
 			if got := idle.kept(); got != want {
 				t.Errorf("%d connections, want %d", got, want)
 			}
-			time.Sleep(40 * time.Second)
+			synctest.Sleep(40 * time.Second)
 		}
 	})
 }

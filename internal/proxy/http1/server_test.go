@@ -40,7 +40,7 @@ func TestWhenConnectionsEnd(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				defer time.Sleep(wait) // lets the client and Shutdown end
+				defer synctest.Sleep(wait) // lets the client and Shutdown end
 				s := newServer(t, func(r *message.Request, w message.Responder) {
 					if r.Header.Get("Slow") != "" {
 						time.Sleep(30 * time.Second)

@@ -55,7 +55,7 @@ func TestAFloodEndsItsConnection(t *testing.T) {
 func TestWorkAndTimePayForFrames(t *testing.T) {
 	for name, pay := range map[string]func(*client, uint32){
 		"work": func(c *client, id uint32) { c.get(id, "/") },
-		"time": func(*client, uint32) { time.Sleep(tokenRefillInterval) },
+		"time": func(*client, uint32) { synctest.Sleep(tokenRefillInterval) },
 	} {
 		connected(t, func(c *client) {
 			for id := uint32(1); id < 4*2200; id += 4 {
@@ -83,7 +83,7 @@ func TestAHeaderBlockMustEnd(t *testing.T) {
 	}
 	connected(t, func(c *client) {
 		c.WriteHeaders(h2.HeadersFrameParam{StreamID: 1})
-		time.Sleep(headTime + roundTripTimeout)
+		synctest.Sleep(headTime + roundTripTimeout)
 		c.expect("closed")
 	})
 }
@@ -102,7 +102,7 @@ func TestAResetStreamCountsUntilItsWorkHasEnded(t *testing.T) {
 
 		c.get(259, "/stuck")
 		c.get(261, "/")
-		time.Sleep(handlerSlotTimeout)
+		synctest.Sleep(handlerSlotTimeout)
 		c.get(263, "/")
 		c.expect("261 RST_STREAM REFUSED_STREAM", "263 RST_STREAM REFUSED_STREAM")
 	})

@@ -16,7 +16,7 @@ func TestAWriteHasTheLimitOnceForEachStreamThatWaits(t *testing.T) {
 			s := &writeWatchdog{timeout: time.Minute, activeWriters: &writers, resetStream: func() { reset <- time.Now() }}
 			s.beginWrite()
 			s.endWrite()
-			time.Sleep(time.Hour) // the wait for the backend does not count
+			synctest.Sleep(time.Hour) // the wait for the backend does not count
 			start := time.Now()
 			s.beginWrite()
 			if got, want := (<-reset).Sub(start), time.Duration(streams+1)*time.Minute; got != want {

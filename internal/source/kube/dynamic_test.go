@@ -117,7 +117,7 @@ func TestAMissingKindCostsNoRequestsUntilItIsDefined(t *testing.T) {
 		}
 		definition.Add(crd("v1beta1", "False"))
 		definition.Modify(crd("v9", "True"))
-		time.Sleep(time.Hour)
+		synctest.Sleep(time.Hour)
 		if n := len(client.Actions()); n != 2 {
 			t.Errorf("%d requests in an hour, want one for the kind and one for its definition", n)
 		}

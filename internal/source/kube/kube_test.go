@@ -201,9 +201,9 @@ func TestEndpointsAreInTimeAfterManyChanges(t *testing.T) {
 		nothing := func(*source.Batch) {}
 		for range 3000 {
 			q.push(true, nothing)
-			time.Sleep(time.Millisecond)
+			synctest.Sleep(time.Millisecond)
 			q.push(false, nothing)
-			time.Sleep(9 * time.Millisecond)
+			synctest.Sleep(9 * time.Millisecond)
 		}
 		last, applied := time.Now(), make(chan struct{})
 		q.push(true, func(*source.Batch) { close(applied) })
@@ -380,7 +380,7 @@ func TestEndpointsThatChangeAllTheTimeAreCollected(t *testing.T) {
 		}()
 		for range 2 * throttledBatchBurst {
 			sent <- struct{}{}
-			time.Sleep(10 * time.Millisecond)
+			synctest.Sleep(10 * time.Millisecond)
 		}
 		synctest.Wait()
 		if waited := times[begun.Add(time.Second)]; waited != 1 {
@@ -389,7 +389,7 @@ func TestEndpointsThatChangeAllTheTimeAreCollected(t *testing.T) {
 		clear(times)
 		for range 100 {
 			sent <- struct{}{}
-			time.Sleep(10 * time.Millisecond)
+			synctest.Sleep(10 * time.Millisecond)
 		}
 		if synctest.Wait(); len(times) < throttledBatchRate-1 || len(times) > throttledBatchRate+1 {
 			t.Errorf("%d batches in a second, want about %d", len(times), throttledBatchRate)
@@ -418,7 +418,7 @@ func TestTheReaderKeepsUpWithManyChanges(t *testing.T) {
 		}()
 		for range cap(sent) {
 			sent <- struct{}{}
-			time.Sleep(200 * time.Microsecond)
+			synctest.Sleep(200 * time.Microsecond)
 		}
 		if unread := len(sent); unread > 5000/throttledBatchRate {
 			t.Errorf("%d changes are unread", unread)

@@ -26,7 +26,7 @@ func TestASilentAPIIsLoggedOnceAMinuteUntilItAnswers(t *testing.T) {
 		if _, err := m.RoundTrip(httptest.NewRequest(http.MethodGet, "/api", nil)); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Hour)
+		synctest.Sleep(time.Hour)
 		if got := log.String(); strings.Count(got, "does not answer") != 3 || !strings.Contains(got, "answers again") {
 			t.Errorf("want warnings after 2, 62 and 122 s, and then the end of the problem:\n%s", got)
 		}

@@ -109,13 +109,13 @@ func TestWatchesFollowARestoredEtcdWithinAMinute(t *testing.T) {
 					reflector := cache.NewReflectorWithOptions(newListWatch(client, api), &corev1.Service{}, store,
 						cache.ReflectorOptions{Backoff: newWatchBackoff()})
 					go runOptionalReflector(t.Context(), reflector, 0, nil) // its own loop pauses by the real clock
-					time.Sleep(time.Minute)
+					synctest.Sleep(time.Minute)
 					for _, s := range c.states {
 						api.restart(s)
-						time.Sleep(time.Minute)
+						synctest.Sleep(time.Minute)
 					}
 					got := store.ListKeys()
-					time.Sleep(time.Hour)
+					synctest.Sleep(time.Hour)
 					api.mu.Lock()
 					defer api.mu.Unlock()
 					if !slices.Equal(got, []string{api.service}) || api.lists != c.lists || c.states == nil && api.probes > 0 {

@@ -82,8 +82,7 @@ func (c *cluster) hear(agents, peers string) {
 // after checks what the reader knows after a time, and how many writes there have been since the start.
 func (c *cluster) after(d time.Duration, silent string, writes int) {
 	c.t.Helper()
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	written := 0
 	for _, a := range c.client.Actions() {
 		if a.GetVerb() != "list" && a.GetVerb() != "watch" {
@@ -186,8 +185,7 @@ func TestMissingRightsAreNamedOnce(t *testing.T) {
 	for verb, warnings := range map[string]int{"list": 2, "create": 1} { // by the agent, and by the reader
 		inCluster(t, verb, func(c *cluster) {
 			c.hear("a", "a b c:silent")
-			time.Sleep(time.Hour)
-			synctest.Wait()
+			synctest.Sleep(time.Hour)
 			if got := strings.Count(c.log.String(), "the account may not"); got != warnings {
 				c.t.Errorf("%d warnings, want %d:\n%s", got, warnings, &c.log)
 			}

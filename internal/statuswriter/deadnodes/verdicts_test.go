@@ -40,7 +40,7 @@ func (c *cluster) startStore() (store *VerdictStore, stop func()) {
 func (c *cluster) wantInForce(store *VerdictStore, want ...string) {
 	c.t.Helper()
 	store.Read()
-	time.Sleep(time.Second)
+	synctest.Sleep(time.Second)
 
 	var got []string
 	for _, entry := range store.Read().Listing {
@@ -79,7 +79,7 @@ func TestReadersCheckAVerdict(t *testing.T) {
 			store, stop := c.startStore()
 			defer stop()
 			c.wantInForce(store, tt.want...)
-			time.Sleep(entryTTL)
+			synctest.Sleep(entryTTL)
 			c.wantInForce(store)
 		})
 	}
@@ -98,7 +98,7 @@ func TestDecisionsAreWritten(t *testing.T) {
 		// Earlier releases read the other annotation, and check no quorum.
 		c.agents["a"].SetMembership(heartbeat.Membership{FromVerdicts: true,
 			Peers: []model.Peer{{NodeName: "x", State: model.PeerDead}, {NodeName: "y", State: model.PeerDead}}})
-		time.Sleep(time.Second)
+		synctest.Sleep(time.Second)
 		lease, err := c.client.CoordinationV1().Leases("minato-system").Get(c.t.Context(), LeaseName, metav1.GetOptions{})
 		if err != nil || lease.Annotations[DeadNodesAnnotation] != "" {
 			c.t.Errorf("got %v, error %v", lease, err)

@@ -34,8 +34,7 @@ func start(t *testing.T, cfg Config) (r *Recorder, expect func(after time.Durati
 	t.Cleanup(r.Start(t.Context()))
 	return r, func(after time.Duration, want ...string) {
 		t.Helper()
-		time.Sleep(after)
-		synctest.Wait()
+		synctest.Sleep(after)
 		var got []string
 		for len(s.Events) > 0 {
 			got = append(got, <-s.Events)

@@ -144,15 +144,15 @@ func TestAFailingObjectIsReportedAndRetriedAndStopsNoOther(t *testing.T) {
 		for i := range 1002 {
 			q.Add(gatewayRef(name(fmt.Sprint(i))))
 		}
-		if time.Sleep(time.Second); done.Load() < objectsBurst || done.Load() > objectsBurst+objectsPerSecond {
+		if synctest.Sleep(time.Second); done.Load() < objectsBurst || done.Load() > objectsBurst+objectsPerSecond {
 			t.Errorf("%d objects were written in the first second", done.Load())
 		}
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		if found := fmt.Sprint(board.Findings()); done.Load() != 1000 || !strings.Contains(found, "and 1 more") {
 			t.Errorf("%d objects were written, and the board has %s", done.Load(), found)
 		}
 		repaired.Store(true)
-		if time.Sleep(2 * time.Minute); done.Load() != 1002 || len(board.Findings()) > 0 {
+		if synctest.Sleep(2 * time.Minute); done.Load() != 1002 || len(board.Findings()) > 0 {
 			t.Errorf("%d objects were written, and the board has %v", done.Load(), board.Findings())
 		}
 	})

@@ -134,7 +134,7 @@ func TestOneAgentLeadsAndAnotherFollowsWhenItEnds(t *testing.T) {
 			_, ends[name] = v.join(name)
 		}
 		for leader := <-v.leaders; ; {
-			time.Sleep(time.Hour)
+			synctest.Sleep(time.Hour)
 			if len(v.leaders) > 0 {
 				t.Fatalf("%s leads although %s has not ended", <-v.leaders, leader)
 			}
@@ -160,7 +160,7 @@ func TestALeaderWithoutTheAPIStopsBeforeAnotherFollows(t *testing.T) {
 		<-v.leaders
 		_, endSecond := v.join("second")
 		defer endSecond()
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 
 		first.cut.Store(true)
 		cut := time.Now()
@@ -171,7 +171,7 @@ func TestALeaderWithoutTheAPIStopsBeforeAnotherFollows(t *testing.T) {
 			t.Errorf("nobody led for %s", took)
 		}
 		first.cut.Store(false)
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		endSecond()
 		if leader := <-v.leaders; leader != "first" {
 			t.Fatalf("%s follows", leader)
@@ -188,7 +188,7 @@ func TestALargeClusterSendsNoMoreRequests(t *testing.T) {
 				_, end := v.join(name)
 				defer end()
 			}
-			time.Sleep(time.Hour)
+			synctest.Sleep(time.Hour)
 			v.api.mu.Lock()
 			defer v.api.mu.Unlock()
 			n = v.api.requests
@@ -213,7 +213,7 @@ func TestALeaderOfManyCandidatesGivesUpItsLongLeaseWhenOnlyFewStand(t *testing.T
 				v.aside.Store("first", nil)
 			}
 			v.nodes.Store(5)
-			time.Sleep(time.Minute)
+			synctest.Sleep(time.Minute)
 			first.cut.Store(true)
 			cut := time.Now()
 			_, endSecond := v.join("second")
@@ -233,7 +233,7 @@ func TestOnlyCandidatesAskTheAPI(t *testing.T) {
 		silent := func(when string) {
 			t.Helper()
 			count := func() int {
-				time.Sleep(time.Minute)
+				synctest.Sleep(time.Minute)
 				v.api.mu.Lock()
 				defer v.api.mu.Unlock()
 				return v.api.requests
@@ -251,12 +251,12 @@ func TestOnlyCandidatesAskTheAPI(t *testing.T) {
 		<-v.leaders
 		v.aside.Store("first", nil)
 		v.aside.Delete("second")
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		if len(v.leaders) > 0 {
 			t.Fatal("the leader has left office because it is no longer a candidate")
 		}
 		v.aside.Store("second", nil)
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		endFirst()
 		silent("after the last candidate has stepped back")
 

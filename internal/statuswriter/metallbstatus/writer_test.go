@@ -120,8 +120,7 @@ func (w *world) edit(change func(*model.Editor)) (verbs string) {
 }
 
 func (w *world) after(d time.Duration) (verbs string) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	var all []string
 	for _, a := range w.api.Actions() {
 		all = append(all, a.GetVerb())

@@ -32,10 +32,10 @@ func TestAHalfClosedConnectionLastsWhileItIsUsed(t *testing.T) {
 			b, server := pair()
 			ended := make(chan struct{})
 			go func() { Pipe(t.Context(), a, b, limit); close(ended) }()
-			time.Sleep(time.Hour) // silence is fine while both directions are open
+			synctest.Sleep(time.Hour) // silence is fine while both directions are open
 			_ = client.CloseWrite()
 			for range 5 {
-				time.Sleep(50 * time.Second)
+				synctest.Sleep(50 * time.Second)
 				if _, err := io.WriteString(server, "x"); err != nil {
 					t.Fatal(err)
 				}

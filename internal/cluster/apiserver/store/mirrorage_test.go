@@ -12,7 +12,7 @@ func TestAMirrorKeepsTheEventsOfFiveMinutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &HeartbeatMirror{values: map[string]*mvccpb.KeyValue{}, changed: make(chan struct{})}
 		for second := int64(1); second <= 1000; second++ {
-			time.Sleep(time.Second)
+			synctest.Sleep(time.Second)
 			m.applyWrite("lease", second, m.values["lease"], &mvccpb.KeyValue{})
 		}
 		if got := m.CompactRevision(); got != 699 {

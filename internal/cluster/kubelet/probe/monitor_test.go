@@ -106,8 +106,7 @@ func TestReadinessIsAskedAtOnceAndThenOnceAPeriod(t *testing.T) {
 			ready bool
 		}{{0, true}, {15 * time.Second, true}, {25 * time.Second, true}, {35 * time.Second, false}, {45 * time.Second,
 			false}, {55 * time.Second, true}} {
-			time.Sleep(c.until - time.Since(s.start))
-			synctest.Wait()
+			synctest.Sleep(c.until - time.Since(s.start))
 			if got := mustState(t, m).Ready; got != c.ready {
 				t.Errorf("after %v ready is %v", c.until, got)
 			}
@@ -129,7 +128,7 @@ func TestInitialDelayCountsFromTheContainersStart(t *testing.T) {
 		c := watched(&v1.Container{LivenessProbe: command("live", 30, 10, 1)})
 		c.StartedAt = time.Now().Add(-20 * time.Second)
 		m.Watch(c)
-		time.Sleep(15 * time.Second)
+		synctest.Sleep(15 * time.Second)
 		m.Stop()
 		if want := []string{"10s"}; !slices.Equal(s.asked["live"], want) {
 			t.Errorf("asked at %v", s.asked["live"])
@@ -142,11 +141,11 @@ func TestAFailedLivenessIsToldOnceItsThresholdIsReachedAndNotAskedAgain(t *testi
 		s := newScript(func(_ string, at time.Duration) bool { return at == 10*time.Second })
 		m := s.monitor()
 		m.Watch(watched(&v1.Container{LivenessProbe: command("live", 0, 10, 3)}))
-		time.Sleep(35 * time.Second)
+		synctest.Sleep(35 * time.Second)
 		if s := mustState(t, m); !s.Alive {
 			t.Error("dead before three failures in a row")
 		}
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		if s := mustState(t, m); s.Alive || s.FailedProbe != "Liveness" || !s.Ready {
 			t.Errorf("state %+v", s)
 		}
@@ -163,11 +162,11 @@ func TestOtherProbesWaitForTheStartupProbe(t *testing.T) {
 		m := s.monitor()
 		m.Watch(watched(&v1.Container{StartupProbe: command("start", 0, 10, 5), LivenessProbe: command("live", 0, 10, 1),
 			ReadinessProbe: command("ready", 0, 10, 1)}))
-		time.Sleep(15 * time.Second)
+		synctest.Sleep(15 * time.Second)
 		if s := mustState(t, m); s.Started || s.Ready || !s.Alive {
 			t.Errorf("before it has started: %+v", s)
 		}
-		time.Sleep(6 * time.Second)
+		synctest.Sleep(6 * time.Second)
 		if s := mustState(t, m); !s.Started || !s.Ready {
 			t.Errorf("once it has started: %+v", s)
 		}
@@ -183,7 +182,7 @@ func TestAFailedStartupKills(t *testing.T) {
 		s := newScript(func(string, time.Duration) bool { return false })
 		m := s.monitor()
 		m.Watch(watched(&v1.Container{StartupProbe: command("start", 0, 1, 2), ReadinessProbe: command("ready", 0, 1, 1)}))
-		time.Sleep(10 * time.Second)
+		synctest.Sleep(10 * time.Second)
 		if s := mustState(t, m); s.Alive || s.FailedProbe != "Startup" || s.Started {
 			t.Errorf("state %+v", s)
 		}
@@ -199,9 +198,9 @@ func TestWhileTerminatingReadinessGoesOnAndLivenessDoesNot(t *testing.T) {
 		s := newScript(func(command string, at time.Duration) bool { return at < 15*time.Second })
 		m := s.monitor()
 		m.Watch(watched(&v1.Container{LivenessProbe: command("live", 0, 10, 1), ReadinessProbe: command("ready", 0, 10, 1)}))
-		time.Sleep(12 * time.Second)
+		synctest.Sleep(12 * time.Second)
 		m.MarkTerminating("id")
-		time.Sleep(20 * time.Second)
+		synctest.Sleep(20 * time.Second)
 		if s := mustState(t, m); !s.Alive || s.Ready {
 			t.Errorf("state %+v", s)
 		}
@@ -219,7 +218,7 @@ func TestWhatWasReadyBeforeARestartOfOursStaysReady(t *testing.T) {
 		if s := mustState(t, m); !s.Started || !s.Ready {
 			t.Errorf("state %+v", s)
 		}
-		time.Sleep(7 * time.Second)
+		synctest.Sleep(7 * time.Second)
 		m.Stop()
 		if len(s.asked["start"]) != 0 || len(s.asked["ready"]) != 1 {
 			t.Errorf("asked at %v", s.asked)

@@ -111,8 +111,7 @@ func TestWhatADeadNodeDidNotAnswerIsForgotten(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a := startWith(t, ct, both)
 				apply(t, a, one)
-				time.Sleep(time.Second)
-				synctest.Wait()
+				synctest.Sleep(time.Second)
 				if want := []nfnl.Flow{open, others, elsewhere}; !slices.Equal(ct.flows, want) || ct.lists != 1 {
 					t.Errorf("after a second, left are %v, want %v; listed %d times", ct.flows, want, ct.lists)
 				}
@@ -154,8 +153,7 @@ func TestOnlyFlowsThatAreOverEndWithATerminatingEndpoint(t *testing.T) {
 				for _, next := range c.steps[1:] {
 					apply(t, a, next)
 				}
-				time.Sleep(2 * time.Second)
-				synctest.Wait()
+				synctest.Sleep(2 * time.Second)
 				if !slices.Equal(ct.flows, c.want) {
 					t.Errorf("left are %v, want %v", ct.flows, c.want)
 				}
@@ -178,14 +176,12 @@ func TestFlowsToAnEndpointThatIsBackStay(t *testing.T) {
 		apply(t, a, both)
 		apply(t, a, one)
 		apply(t, a, again)
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		if len(ct.flows) != 1 {
 			t.Error("the flow is gone")
 		}
 		apply(t, a, one)
-		time.Sleep(2 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Second)
 		if len(ct.flows) != 0 {
 			t.Error("the flow stays though its endpoint is gone for good")
 		}
@@ -209,7 +205,7 @@ func TestFlowsOfTCPAreListedOnceASecondAtMost(t *testing.T) {
 					now = edited(now, service).ForNode(theNode)
 					apply(t, a, now)
 				}
-				time.Sleep(20 * time.Millisecond)
+				synctest.Sleep(20 * time.Millisecond)
 			}
 			synctest.Wait()
 			if ct.lists < 9 || ct.lists > 11 {
@@ -239,8 +235,7 @@ func TestConnectionsFromBeforeTheRulesAreForgotten(t *testing.T) {
 		s := snapshot(web("a", 1, "10.244.2.3"))
 		a := startWith(t, ct, s)
 		apply(t, a, edited(s, web("b", 2, "10.244.2.3")).ForNode(theNode))
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		if !slices.Equal(ct.flows, kept) || ct.lists != 0 {
 			t.Errorf("left are %v, want %v; a later change has listed them %d times", ct.flows, kept, ct.lists)
 		}
@@ -290,8 +285,7 @@ func TestFlowsThatAReplacementLedAstrayAreForgotten(t *testing.T) {
 func startWith(t *testing.T, ct *flows, first *model.Snapshot) *kernel.Applier {
 	a := start(t, ct)
 	apply(t, a, first)
-	time.Sleep(time.Second)
-	synctest.Wait()
+	synctest.Sleep(time.Second)
 	ct.lists = 0
 	return a
 }
@@ -530,13 +524,11 @@ func TestAnEndpointThatIsGoneCanStillAnswer(t *testing.T) {
 		a := start(t, ct)
 		apply(t, a, both)
 		apply(t, a, edited(both, of(model.UDP, web("a", 1, "10.244.1.4"))).ForNode(theNode))
-		time.Sleep(500 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(500 * time.Millisecond)
 		if left := ct.left(); !slices.Equal(left, []nfnl.Flow{asked}) {
 			t.Errorf("at first, left are %v", left)
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		if left := ct.left(); len(left) > 0 {
 			t.Errorf("later, left are %v", left)
 		}

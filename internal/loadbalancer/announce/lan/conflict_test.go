@@ -4,7 +4,6 @@ import (
 	"net"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"minato/internal/model"
 )
@@ -17,7 +16,7 @@ func TestASlowNodeIsNotAnotherMachine(t *testing.T) {
 		Apply(t, s, World(vip, "web"), Nobody)
 		for range 3 {
 			w.in <- Message{Addr: vip, From: vip, MAC: asker}
-			time.Sleep(2 * conflictConfirmDelay)
+			synctest.Sleep(2 * conflictConfirmDelay)
 		}
 		if problem := s.Problem(); problem != "" {
 			t.Error(problem)

@@ -66,15 +66,13 @@ func TestANewAddressIsToldAtOnceThenOftenThenSlowlyForEver(t *testing.T) {
 		s := start(t, on(w))
 		began := time.Now()
 		Apply(t, s, World(vip, "web"), Nobody)
-		time.Sleep(2 * time.Minute)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Minute)
 		ms := time.Millisecond
 		want := []time.Duration{0, 1100 * ms, 2200 * ms, 3300 * ms, 4400 * ms, 34400 * ms, 64400 * ms, 94400 * ms}
 		if d := cmp.Diff(want, tellings(began, w.take(), vip)); d != "" {
 			t.Errorf("told at (-want +got):\n%s", d)
 		}
-		time.Sleep(24 * time.Hour)
-		synctest.Wait()
+		synctest.Sleep(24 * time.Hour)
 		if n := len(tellings(began, w.take(), vip)); n != 24*60*2 {
 			t.Errorf("told %d times in a day", n)
 		}
@@ -95,7 +93,7 @@ func TestAfterAStallNothingIsAnnouncedUntilThePlanKnowsOfIt(t *testing.T) {
 
 		unfit.Store(true)
 		w.in <- Message{Addr: vip, From: client, MAC: asker}
-		time.Sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		if sent := w.take(); len(sent) > 0 {
 			t.Errorf("with the plan from before the stall, it sends %v", sent)
 		}
@@ -113,10 +111,9 @@ func TestAnAddressThatComesLaterHasItsOwnTimes(t *testing.T) {
 		s := start(t, on(w))
 		began := time.Now()
 		Apply(t, s, World(vip, "a"), Nobody)
-		time.Sleep(10500 * time.Millisecond)
+		synctest.Sleep(10500 * time.Millisecond)
 		Apply(t, s, World(vip, "a", "b"), Nobody)
-		time.Sleep(3 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(3 * time.Second)
 		ms := time.Millisecond
 		if d := cmp.Diff([]time.Duration{10500 * ms, 11600 * ms, 12700 * ms},
 			tellings(began, w.take(), vip.Next())); d != "" {
@@ -176,8 +173,7 @@ func TestAnAddressIsAnnouncedOnlyWhereItsAdvertisementAllows(t *testing.T) {
 		}
 		for _, link := range []string{"eth1", "eth0", "eth1"} {
 			Apply(t, s, only(link), Nobody)
-			time.Sleep(time.Minute)
-			synctest.Wait()
+			synctest.Sleep(time.Minute)
 			allowed := link == "eth0"
 			if got := w.take(); len(got) > 0 != allowed || s.IsAnnounced(vip) != allowed || (s.Problem() == "") != allowed {
 				t.Errorf("only at %s: said %+v, answers: %t, problem %q", link, got, s.IsAnnounced(vip), s.Problem())
@@ -198,8 +194,7 @@ func TestAddressesOfTheOtherFamilyAreLeftToTheOtherWire(t *testing.T) {
 		s := start(t, on(w))
 		other := netip.MustParseAddr("2001:db8::200")
 		Apply(t, s, World(other, "web"), Nobody)
-		time.Sleep(time.Hour)
-		synctest.Wait()
+		synctest.Sleep(time.Hour)
 		if got := w.take(); len(got) > 0 || s.IsAnnounced(other) {
 			t.Errorf("said %+v", got)
 		}
@@ -217,8 +212,7 @@ func TestWithdrawnIsSilentBeforePublish(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.in <- Message{Addr: vip, From: client, MAC: asker}
-		time.Sleep(time.Hour)
-		synctest.Wait()
+		synctest.Sleep(time.Hour)
 		if got := w.take(); len(got) > 0 {
 			t.Errorf("sent %+v", got)
 		}
@@ -251,11 +245,9 @@ func TestALinkThatFailsIsOpenedAgainAndToldAnew(t *testing.T) {
 			return w, nil
 		})
 		Apply(t, s, World(vip, "web"), Nobody)
-		time.Sleep(time.Minute) // long past the first tellings: the next is 4.4 s away
-		synctest.Wait()
+		synctest.Sleep(time.Minute) // long past the first tellings: the next is 4.4 s away
 		w.failNext(errors.New("network is down"))
-		time.Sleep(5 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(5 * time.Second)
 		if opened != 2 || len(w.take()) != 1 {
 			t.Errorf("opened %d times, and not told at once", opened)
 		}
@@ -278,7 +270,7 @@ func TestPublishFailsWhileTheLinkIsNotThere(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 		there.Store(true)
-		time.Sleep(10 * time.Second)
+		synctest.Sleep(10 * time.Second)
 		Apply(t, s, World(vip, "web"), Nobody)
 	})
 }
@@ -293,7 +285,7 @@ func TestAMutedSpeakerSaysNothingUntilItIsToldAnewWhatToAnnounce(t *testing.T) {
 		s.SetMuted(true)
 		Apply(t, s, World(vip, "web"), Nobody)
 		w.in <- Message{Addr: vip, From: client, MAC: asker}
-		time.Sleep(time.Hour)
+		synctest.Sleep(time.Hour)
 		s.SetMuted(false)
 		synctest.Wait()
 		if got := w.take(); len(got) > 0 || s.IsAnnounced(vip) {
@@ -313,15 +305,13 @@ func TestAChangeOfPeersIsToldToEverybody(t *testing.T) {
 		w := newFakeLink()
 		s := start(t, on(w))
 		Apply(t, s, World(vip, "web"), Nobody)
-		time.Sleep(20 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(20 * time.Second)
 		w.take()
 		began := time.Now()
 		healed := World(vip, "web").WithPeers([]model.Peer{{NodeName: "node2"}})
 		Apply(t, s, healed, Nobody)
 		Apply(t, s, healed, Nobody)
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		if at := tellings(began, w.take(), vip); len(at) != 1 || at[0] != 0 {
 			t.Errorf("told at %v, want once at once", at)
 		}
@@ -335,18 +325,17 @@ func TestAClaimThatIsRepeatedIsAConflict(t *testing.T) {
 		var told []string
 		s := startWith(t, on(w), Config{OnConflict: func(_ []model.ServiceName, text string) { told = append(told, text) }})
 		Apply(t, s, World(vip, "web"), Nobody)
-		time.Sleep(20 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(20 * time.Second)
 		w.take()
 		began := time.Now()
 		w.in <- theirs // as of a node that takes the address over
-		time.Sleep(500 * time.Millisecond)
+		synctest.Sleep(500 * time.Millisecond)
 		w.in <- theirs
 		synctest.Wait()
 		if len(told) > 0 || s.Problem() != "" {
 			t.Fatalf("told %q at once", told)
 		}
-		time.Sleep(time.Second)
+		synctest.Sleep(time.Second)
 		if at := tellings(began, w.take(), vip); len(at) != 1 || at[0] != 1100*time.Millisecond {
 			t.Errorf("told everybody at %v, want once after 1.1 s", at)
 		}
@@ -357,7 +346,7 @@ func TestAClaimThatIsRepeatedIsAConflict(t *testing.T) {
 		if len(told) != 1 || s.Problem() != told[0] {
 			t.Errorf("told %q, and the problem is %q", told, s.Problem())
 		}
-		time.Sleep(2 * time.Minute)
+		synctest.Sleep(2 * time.Minute)
 		if s.Problem() != "" {
 			t.Errorf("still: %s", s.Problem())
 		}
@@ -384,8 +373,7 @@ func TestPublishReturnsWhenEverybodyHasBeenToldOfNewAddresses(t *testing.T) {
 		if err := s.Publish(t.Context(), World(vip, "web", "new"), Nobody); err == nil {
 			t.Error("no error, although nobody was told")
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 	})
 }
 
@@ -411,7 +399,7 @@ func TestAnAddressThatMovesIsAnsweredForUntilTheOtherNodeAnnouncesIt(t *testing.
 		until func(w *fakeLink)
 	}{
 		{"it announces", func(w *fakeLink) { w.in <- Message{Addr: vip, From: vip, MAC: MAC{2, 0, 0, 0, 0, 2}} }},
-		{"it never announces", func(*fakeLink) { time.Sleep(time.Second) }},
+		{"it never announces", func(*fakeLink) { synctest.Sleep(time.Second) }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -428,8 +416,7 @@ func TestAnAddressThatMovesIsAnsweredForUntilTheOtherNodeAnnouncesIt(t *testing.
 				}
 				tt.until(w)
 				w.in <- ask
-				time.Sleep(time.Minute)
-				synctest.Wait()
+				synctest.Sleep(time.Minute)
 				if got := w.take(); len(got) > 0 {
 					t.Errorf("said afterwards: %+v", got)
 				}
@@ -454,8 +441,7 @@ func TestTheNodeThatAnAddressLeavesIsSilentOnceTheOtherHasAnnouncedIt(t *testing
 		w := newFakeLink()
 		s := start(t, on(w))
 		Apply(t, s, World(vip, "web"), Nobody)
-		time.Sleep(10 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Second)
 		w.take()
 		w.in <- Message{Addr: vip, From: vip, MAC: theirs}
 		for _, when := range []string{"before this node knows", "after"} {
@@ -468,8 +454,7 @@ func TestTheNodeThatAnAddressLeavesIsSilentOnceTheOtherHasAnnouncedIt(t *testing
 			}
 			Apply(t, s, moved(), Nobody)
 		}
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		if got := w.take(); len(got) > 0 {
 			t.Errorf("later it said %+v", got)
 		}
@@ -485,7 +470,7 @@ func TestAReplacedProcessGivesUpAnAddressThatAnotherNodeAnnounces(t *testing.T) 
 		s := startWith(t, on(w), Config{HasSuccessor: replaced.Load,
 			OnConflict: func(_ []model.ServiceName, text string) { t.Errorf("reported a conflict: %s", text) }})
 		Apply(t, s, World(vip, "web"), Nobody)
-		time.Sleep(10 * time.Second)
+		synctest.Sleep(10 * time.Second)
 		replaced.Store(true)
 		if !s.IsAnnounced(vip) {
 			t.Error("the address is given up before another node announces it")
@@ -495,7 +480,7 @@ func TestAReplacedProcessGivesUpAnAddressThatAnotherNodeAnnounces(t *testing.T) 
 		for range 3 {
 			w.in <- theirs
 			w.in <- Message{Addr: vip, From: client, MAC: asker}
-			time.Sleep(time.Minute)
+			synctest.Sleep(time.Minute)
 		}
 		synctest.Wait()
 		if got := w.take(); len(got) > 0 {

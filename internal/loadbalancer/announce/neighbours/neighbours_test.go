@@ -37,15 +37,13 @@ func TestAnAddressIsTakenUntilItsOwnerIsSilentForLong(t *testing.T) {
 		ctx, end := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- n.Run(ctx) }()
-		time.Sleep(time.Hour)
+		synctest.Sleep(time.Hour)
 		gone.Store(true)
-		time.Sleep(10 * time.Minute)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Minute)
 		if !maps.Equal(taken, want) || !maps.Equal(n.AddrsInUse(), want) {
 			t.Errorf("after ten silent minutes: %v", taken)
 		}
-		time.Sleep(10 * time.Minute)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Minute)
 		if len(taken) > 0 {
 			t.Errorf("after twenty silent minutes: %v", taken)
 		}
