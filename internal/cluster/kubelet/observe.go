@@ -15,6 +15,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	internalapi "k8s.io/cri-api/pkg/apis"
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
+	crierrors "k8s.io/cri-api/pkg/errors"
 	"k8s.io/cri-client/pkg/logs"
 	kubecontainer "k8s.io/kubernetes/pkg/kubelet/container"
 	"k8s.io/kubernetes/pkg/util/tail"
@@ -36,6 +37,8 @@ const runtimeName = "containerd"
 
 // readPodStatus reads the sandboxes and containers of a pod from the runtime, newest first. They are ordered by attempt
 // rather than by time, because the clock may have been set back, as on a board without a clock battery.
+//
+// Like upstream, it skips a sandbox or container that is removed after it was listed. An error would delay the sync.
 func (r *nodeRuntime) readPodStatus(ctx context.Context, pod podIdentity) (*kubecontainer.PodStatus, error) {
 	status := &kubecontainer.PodStatus{ID: pod.uid, Name: pod.name, Namespace: pod.namespace, TimeStamp: time.Now()}
 	sandboxes, err := r.ListPodSandbox(ctx, &cri.PodSandboxFilter{LabelSelector: podSelector(pod.uid)})
@@ -46,8 +49,11 @@ func (r *nodeRuntime) readPodStatus(ctx context.Context, pod podIdentity) (*kube
 	slices.SortFunc(sandboxes, func(a, b *cri.PodSandbox) int {
 		return cmp.Compare(b.GetMetadata().GetAttempt(), a.GetMetadata().GetAttempt())
 	})
-	for i, sandbox := range sandboxes {
+	for _, sandbox := range sandboxes {
 		response, err := r.PodSandboxStatus(ctx, sandbox.Id, false)
+		if crierrors.IsNotFound(err) {
+			continue
+		}
 		if err != nil {
 			return nil, fmt.Errorf("read the status of a sandbox: %w", err)
 		}
@@ -55,7 +61,7 @@ func (r *nodeRuntime) readPodStatus(ctx context.Context, pod podIdentity) (*kube
 		s := response.GetStatus()
 		markHostNetwork(s)
 		status.SandboxStatuses = append(status.SandboxStatuses, s)
-		if i == 0 && isSandboxReady(s) { // only the newest sandbox has the pod's current IPs
+		if len(status.SandboxStatuses) == 1 && isSandboxReady(s) { // only the newest sandbox has the pod's current IPs
 			status.IPs = sandboxIPs(s)
 		}
 	}
@@ -70,6 +76,9 @@ func (r *nodeRuntime) readPodStatus(ctx context.Context, pod podIdentity) (*kube
 	})
 	for _, container := range containers {
 		response, err := r.ContainerStatus(ctx, container.Id, false)
+		if crierrors.IsNotFound(err) {
+			continue
+		}
 		if err != nil {
 			return nil, fmt.Errorf("read the status of a container: %w", err)
 		}
@@ -77,7 +86,7 @@ func (r *nodeRuntime) readPodStatus(ctx context.Context, pod podIdentity) (*kube
 		s := convertContainerStatus(ctx, r, response.GetStatus())
 		status.ContainerStatuses = append(status.ContainerStatuses, s)
 		// A container counts as active if it belongs to the newest sandbox.
-		if len(sandboxes) > 0 && container.PodSandboxId == sandboxes[0].Id {
+		if len(status.SandboxStatuses) > 0 && container.PodSandboxId == status.SandboxStatuses[0].Id {
 			status.ActiveContainerStatuses = append(status.ActiveContainerStatuses, s)
 		}
 	}
