@@ -37,7 +37,9 @@ func TestTheProbesOfAContainerEndWhenTheRuntimeNoLongerHasIt(t *testing.T) {
 		b.start()
 		defer b.stop()
 		b.within(time.Second, "running", b.running)
-		synctest.Wait()
+		// A container that comes and goes between two lists is noticed only by the periodic sync.
+		synctest.Sleep(defaultRelistInterval)
+
 		containers, err := b.runtime.ListContainers(t.Context(), nil)
 		if err != nil {
 			t.Fatal(err)
