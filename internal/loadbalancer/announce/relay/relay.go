@@ -77,6 +77,7 @@ type Relay struct {
 	suspectNodes       suspectNodes
 	obstacles          *pass.Obstacles // the firewall and qdisc problems that the last plan was based on
 	hasInheritedTables bool            // no snapshot has been planned yet, so the tables are the previous process's
+	isRepairing        bool            // the last check has found damaged tables
 }
 
 // New creates a Relay. It continues from the state that a previous process has left in the kernel.
@@ -148,12 +149,16 @@ func (r *Relay) DetectDrift(context.Context) (differs bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	damaged, err := r.tables.isDamaged()
-	if damaged {
+	if r.isRepairing && len(r.tables.pendingElements) > 0 {
+		return true, nil // the last attempt has failed
+	}
+
+	r.isRepairing, err = r.tables.isDamaged()
+	if r.isRepairing {
 		r.cfg.Log.Warn("another process has changed an nftables table; restoring it", "table", tableName)
 		r.tables.resync()
 	}
-	return damaged, err
+	return r.isRepairing, err
 }
 
 // planChanges detects the addresses that have moved, and replans those that the snapshot affects.
@@ -375,7 +380,10 @@ func (r *Relay) commitChanges() {
 		link, err := lan.InterfaceByAddr(r.cfg.Addr)
 		if errors.Is(err, lan.ErrNoLink) {
 			// No interface has the node's address, for example behind NAT. Nothing can be relayed, and a retry would not help.
-			r.tables.discardPending()
+			// But a node that repairs its tables has had the address, and may get it back when its network has restarted.
+			if !r.isRepairing {
+				r.tables.discardPending()
+			}
 			return nil
 		}
 		if err != nil {

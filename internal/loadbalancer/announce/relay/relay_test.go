@@ -318,3 +318,44 @@ func TestTheTableOfTheLastReleaseIsAdoptedAndAFlushedOneRestored(t *testing.T) {
 	apply(t, r, l.announcedBy("node2", model.PeerDead))
 	ask(t, c, "after the next change")
 }
+
+func expectDrift(t *testing.T, r *Relay, event string, want bool) {
+	t.Helper()
+	if got, err := r.DetectDrift(t.Context()); got != want || err != nil {
+		t.Fatalf("after %s, drift is %t, want %t; error: %v", event, got, want, err)
+	}
+}
+
+// A repair would leave that chain alone, and so would never end.
+func TestAnotherProgramsChainInTheTableIsNoDrift(t *testing.T) {
+	l := newLink(t, "192.0.2.200")
+	r := l.relay(t)
+	apply(t, r, l.announcedBy("node1", model.PeerHealthy))
+	apply(t, r, l.announcedBy("node2", model.PeerHealthy))
+
+	netnstest.Run(t, l.node2, "nft", "add chain ip minato-relay debug; add rule ip minato-relay debug counter")
+	expectDrift(t, r, "a new chain", false)
+
+	netnstest.Run(t, l.node2, "nft", "insert rule ip minato-relay prerouting accept")
+	expectDrift(t, r, "a new rule in the relay's chain", true)
+}
+
+func TestARepairWaitsForTheNodesAddress(t *testing.T) {
+	l := newLink(t, "192.0.2.200")
+	r, moved := l.relay(t), l.announcedBy("node2", model.PeerHealthy)
+	apply(t, r, l.announcedBy("node1", model.PeerHealthy))
+	apply(t, r, moved)
+
+	netnstest.Run(t, l.node2, "sh", "-ec", "nft flush ruleset; ip address del 192.0.2.12/24 dev eth0")
+	expectDrift(t, r, "the flush", true)
+	apply(t, r, moved)
+
+	netnstest.Run(t, l.node2, "ip", "address", "add", "192.0.2.12/24", "dev", "eth0")
+	expectDrift(t, r, "a round without the address", true)
+	apply(t, r, moved)
+
+	expectDrift(t, r, "the repair", false)
+	if got := relays(r); !slices.Equal(got, []string{nextNodeMap}) {
+		t.Errorf("relays by %v", got)
+	}
+}

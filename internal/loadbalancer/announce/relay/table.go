@@ -107,18 +107,31 @@ func (t *tables) setDesired(addr netip.Addr, want []element) {
 
 func (t *tables) discardPending() { t.pendingElements = map[netip.Addr][]element{} }
 
-// isDamaged reports whether another process has removed rules that this process has written.
+// isDamaged reports whether another process has changed the number of rules in the chains that this process has
+// written. Other chains do not count, because a repair would leave them as they are.
 func (t *tables) isDamaged() (bool, error) {
 	for family, linkName := range t.linkNameInRules {
-		rules, err := t.conn.Rules(family, tableName, "")
+		installed, err := t.conn.Rules(family, tableName, "")
 		if err != nil {
 			return false, err
 		}
-		if len(rules) != len(buildRules(family, linkName)) {
-			return true, nil
+
+		installedCounts := countByChain(installed)
+		for chain, want := range countByChain(buildRules(family, linkName)) {
+			if installedCounts[chain] != want {
+				return true, nil
+			}
 		}
 	}
 	return false, nil
+}
+
+func countByChain(rules []nfnl.Rule) map[string]int {
+	counts := map[string]int{}
+	for _, rule := range rules {
+		counts[rule.Chain]++
+	}
+	return counts
 }
 
 // commit applies the pending changes in one transaction. If the kernel rejects it, for example after
