@@ -135,7 +135,7 @@ func isHTTP3Port(s *model.Snapshot, port uint16) bool {
 type drainer struct {
 	startedAt       time.Time
 	minDuration     time.Duration // measured from startedAt
-	lastListedAt    time.Time     // see endpointState.isListed
+	lastListedAt    time.Time     // when the pod was last listed, or became or stopped being the last endpoint
 	lastNewClientAt time.Time     // when the last new client arrived
 	clientCount     uint64
 	previous        endpointState // from the last update
