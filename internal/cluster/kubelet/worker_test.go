@@ -193,7 +193,7 @@ func (b *bench) delete(grace int64) {
 // within waits, in fake time, until something is so.
 func (b *bench) within(d time.Duration, what string, is func() bool) {
 	b.t.Helper()
-	for deadline := time.Now().Add(d); !is(); time.Sleep(50 * time.Millisecond) {
+	for deadline := time.Now().Add(d); !is(); synctest.Sleep(50 * time.Millisecond) {
 		select {
 		case <-b.died:
 			b.died = nil
