@@ -203,6 +203,7 @@ func TestTheAgentAnswersWhereKubeProxyDoes(t *testing.T) {
 	w.endpoints(one)
 	w.start()
 	w.eventually(one)
+	w.awaitHealthAndMetrics()
 	for _, c := range []struct{ at, has string }{
 		{nodeAddr + ":10256/healthz", `"nodeEligible":true,"healthy":true`}, {"127.0.0.1:10256/livez", `"healthy":true`},
 		{"127.0.0.1:10249/proxyMode", "nftables"}, {"127.0.0.1:10249/healthz", "ok"},
@@ -215,6 +216,13 @@ func TestTheAgentAnswersWhereKubeProxyDoes(t *testing.T) {
 			t.Errorf("%s: %q is not in\n%s", c.at, c.has, got)
 		}
 	}
+}
+
+// awaitHealthAndMetrics waits for these two ports of an agent that has just started. Its components start concurrently,
+// so it may forward traffic and announce addresses before they are open.
+func (w *world) awaitHealthAndMetrics() {
+	w.t.Helper()
+	w.awaitPorts(map[string]bool{":10256": true, ":10249": true})
 }
 
 // get asks from the node.

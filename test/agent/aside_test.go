@@ -24,6 +24,7 @@ func TestAnObjectThatIsSetAsideKeepsItsLastVersionAndIsCounted(t *testing.T) {
 	w.endpoints(one)
 	a := w.run("--node-name=node1", "--components=proxy", "--service-cidr=10.96.0.0/12")
 	w.eventually(one)
+	w.awaitHealthAndMetrics()
 	counted(0)
 
 	large := endpointSlice("web", 8080, slices.Repeat([]string{two}, 1000)...)

@@ -90,6 +90,9 @@ func newRoutedCluster(t *testing.T, kind router.Kind, peer string) *routedCluste
 	for i := 1; i <= 3; i++ {
 		c.end = append(c.end, c.startAgent(i))
 	}
+	for _, node := range c.nodes {
+		node.awaitHealthAndMetrics()
+	}
 	c.awaitNextHops(1, 2, 3)
 	return c
 }

@@ -49,6 +49,7 @@ func TestPromisesOfMetricsThatAnAgentServes(t *testing.T) {
 	w.endpoints(two)
 	w.eventually(two)
 	w.awaitPorts(map[string]bool{":80": true})
+	w.awaitHealthAndMetrics()
 	for _, url := range []string{nodeAddr + ":80/", nodeAddr + ":10256/healthz", nodeAddr + ":10256/livez"} {
 		w.get(url)
 	}

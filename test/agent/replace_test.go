@@ -21,6 +21,7 @@ func TestAReplacedAgentComesBackWhenTheNewOneDies(t *testing.T) {
 	w.endpoints(one)
 	w.start()
 	w.eventually(one)
+	w.awaitHealthAndMetrics()
 	server := func() string { return netnstest.Run(t, w.node, "ss", "-Hltnp", "sport = :10256") }
 	first := server()
 
@@ -37,6 +38,7 @@ func TestAReplacedAgentComesBackWhenTheNewOneDies(t *testing.T) {
 	endSecond(unix.SIGKILL)
 	w.endpoints(one)
 	w.eventually(one)
+	w.awaitHealthAndMetrics()
 	if got := w.get(nodeAddr + ":10256/livez"); !strings.Contains(got, `"healthy":true`) {
 		t.Errorf("health check: %s", got)
 	}
