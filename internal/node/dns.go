@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"minato/internal/apply"
@@ -60,7 +61,8 @@ type DNS struct {
 	server           *dnsserver.Server
 	corefile         *corefile.Applier
 	stateStore       *lastgood.Store
-	restoredFromDisk bool // the records and the Corefile of the previous process were loaded
+	restoredFromDisk bool        // the records and the Corefile of the previous process were loaded
+	probesClaimed    atomic.Bool // serveProbes has tried to open its ports
 }
 
 // NewDNS creates the DNS server of a node, and restores its saved state. It does not start the server.
@@ -218,6 +220,8 @@ func (d *DNS) ValidateCorefile(c *model.DNSConfig) []model.DNSProblem {
 
 // RequestCount returns the number of UDP queries and TCP connections so far.
 func (d *DNS) RequestCount() uint64 { return d.server.RequestCount() }
+
+func (d *DNS) hasClaimedSockets() bool { return d.server.HasClaimedSockets() && d.probesClaimed.Load() }
 
 // Start starts the server. See Node.Start.
 func (d *DNS) Start(run, serve StartFunc) {

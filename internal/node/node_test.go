@@ -10,13 +10,17 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"minato/internal/apply/status"
 	"minato/internal/dns"
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/sys/handover"
+	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
 )
 
@@ -68,6 +72,71 @@ func TestOnlyWhatServesClientsGoesOnDuringATakeover(t *testing.T) {
 	}
 }
 
+// A new process closes the inherited sockets that it has not claimed, so it must wait for a server that starts late.
+func TestSocketsAreClaimedOnlyOnceEveryServerHasItsPorts(t *testing.T) {
+	ports := map[string][]string{
+		"health checks": {"192.0.2.11:10256", "192.0.2.11:10249"},
+		"DNS":           {"10.96.0.10:53"},
+		"DNS probes":    {"10.96.0.10:8080", "10.96.0.10:8181"},
+	}
+	for late := range ports {
+		t.Run(late, func(t *testing.T) {
+			cfg := config(t)
+			ns := netns.FromPath(cfg.Node.Netns)
+			netnstest.Run(t, ns, "ip", "address", "add", "192.0.2.11/32", "dev", "lo")
+
+			var err error
+			cfg.DNS, err = NewDNS(DNSConfig{Node: cfg.Node, Sockets: cfg.Sockets, Log: cfg.Log,
+				Zone: dns.Zone{Domain: "cluster.local", NameserverAddrs: []netip.Addr{netip.MustParseAddr("10.96.0.10")}}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			n, err := New(cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			var running sync.WaitGroup
+			t.Cleanup(running.Wait)
+			servers := map[string]func(){}
+			register := func(name string, run func(context.Context) error) {
+				servers[name] = func() { _ = run(t.Context()) }
+			}
+			n.Start(register, register)
+			cfg.DNS.Start(register, register)
+			listens := func(name string) bool {
+				open := netnstest.Run(t, ns, "ss", "-Hltn")
+				return !slices.ContainsFunc(ports[name], func(port string) bool { return !strings.Contains(open, port+" ") })
+			}
+
+			for name := range ports {
+				if name != late {
+					running.Go(servers[name])
+					await(t, "the ports of "+name, func() bool { return listens(name) })
+				}
+			}
+			if n.HasClaimedSockets() {
+				t.Error("the sockets count as claimed before the server has started")
+			}
+
+			running.Go(servers[late])
+			await(t, "the sockets to be claimed", n.HasClaimedSockets)
+			if !listens(late) {
+				t.Errorf("the sockets count as claimed, but not all of %v are open", ports[late])
+			}
+		})
+	}
+}
+
+func await(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("gave up waiting for %s", what)
+		}
+	}
+}
+
 func TestTheCorefileOfASnapshotIsInForceBeforeItsNames(t *testing.T) {
 	d, err := NewDNS(DNSConfig{Sockets: handover.New(), Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		Upstreams: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:53")},
@@ -107,8 +176,8 @@ func TestANodeWithoutPartsAnswers(t *testing.T) {
 	}
 	n.SetMuted(true)
 	n.WaitForSocketsClosed()
-	if ports, known := n.IngressPorts(); !known || ports.HTTP != 0 || !n.IngressPortsKnown() || len(n.Problems()) > 0 {
-		t.Errorf("ports %v, known: %t, settled: %t, problems: %v", ports, known, n.IngressPortsKnown(), n.Problems())
+	if ports, known := n.IngressPorts(); !known || ports.HTTP != 0 || len(n.Problems()) > 0 {
+		t.Errorf("ports %v, known: %t, problems: %v", ports, known, n.Problems())
 	}
 	for _, view := range []string{"nftables", "connections", "routes", "dns"} {
 		if _, err := n.buildView(view, model.ServiceName{}); err == nil {

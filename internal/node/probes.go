@@ -28,10 +28,11 @@ func (d *DNS) serveProbes(ctx context.Context) error {
 		health.HandleFunc("/health", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "OK") })
 		ready.HandleFunc("/ready", d.handleReady)
 		for _, addr := range d.cfg.Zone.NameserverAddrs {
-			servers.Go(func() { d.serveHTTP(ctx, netip.AddrPortFrom(addr, 8080), health) })
-			servers.Go(func() { d.serveHTTP(ctx, netip.AddrPortFrom(addr, 8181), ready) })
+			servers.Go(d.openProbe(ctx, netip.AddrPortFrom(addr, 8080), health))
+			servers.Go(d.openProbe(ctx, netip.AddrPortFrom(addr, 8181), ready))
 		}
 	}
+	d.probesClaimed.Store(true)
 
 	<-ctx.Done()
 	return nil
@@ -45,8 +46,9 @@ func (d *DNS) handleReady(w http.ResponseWriter, _ *http.Request) {
 	_, _ = io.WriteString(w, "OK")
 }
 
-// serveHTTP serves one probe port. It only logs errors, because DNS works without the port.
-func (d *DNS) serveHTTP(ctx context.Context, at netip.AddrPort, h http.Handler) {
+// openProbe opens one probe port, and returns the function that serves it. That only logs errors, because DNS works
+// without the port.
+func (d *DNS) openProbe(ctx context.Context, at netip.AddrPort, h http.Handler) (serve func()) {
 	ns := netns.FromPath(d.cfg.Node.Netns)
 	freeBind := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
 		// IP_FREEBIND allows binding to an address that the DNS server has not added to the interface yet.
@@ -64,10 +66,12 @@ func (d *DNS) serveHTTP(ctx context.Context, at netip.AddrPort, h http.Handler) 
 	}
 
 	l, err := d.cfg.Sockets.Listener("dns/"+ns.String()+"/tcp/"+at.String(), listen)
-	if err == nil {
-		err = graceful.ServeUntilDone(ctx, &http.Server{Handler: h}, l, 0)
-	}
-	if err != nil && ctx.Err() == nil {
-		d.cfg.Log.Warn("dns: probes are not answered", "address", at, "error", err)
+	return func() {
+		if err == nil {
+			err = graceful.ServeUntilDone(ctx, &http.Server{Handler: h}, l, 0)
+		}
+		if err != nil && ctx.Err() == nil {
+			d.cfg.Log.Warn("dns: probes are not answered", "address", at, "error", err)
+		}
 	}
 }

@@ -94,11 +94,13 @@ func (n *Node) IngressPorts() (ports route.Ports, known bool) {
 	return n.ingress.ListenPorts()
 }
 
-// IngressPortsKnown reports whether the HTTP proxy has chosen all its ports, including those of Gateways. During an
-// upgrade, the previous process must keep running until then, or its listening sockets would be closed.
-func (n *Node) IngressPortsKnown() bool {
-	_, known := n.IngressPorts()
-	return known && (n.ingress == nil || n.ingress.GatewaysSynced())
+// HasClaimedSockets reports whether the node's servers have tried to open their ports, including those of Gateways.
+// During an upgrade, the previous process must keep running until then, or its listening sockets would be closed.
+func (n *Node) HasClaimedSockets() bool {
+	_, portsKnown := n.IngressPorts()
+	ingressClaimed := portsKnown && (n.ingress == nil || n.ingress.GatewaysSynced())
+	dnsClaimed := n.cfg.DNS == nil || n.cfg.DNS.hasClaimedSockets()
+	return ingressClaimed && dnsClaimed && n.health.HasClaimedSockets()
 }
 
 // ServesTargetPort reports whether the HTTP proxy listens on the targetPort of a Gateway's or an IngressClass's

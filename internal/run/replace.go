@@ -55,19 +55,19 @@ func (r *runner) lockOrTakeOverInstance(ctx context.Context) (unlock func(), rep
 	return unlock, true, err
 }
 
-// completeHandover waits until every node's Ingress proxy has chosen its ports, and then tells the old process to exit.
+// completeHandover waits until every node's servers have opened their ports, and then tells the old process to exit.
 // It does not wait for paused or partitioned nodes, because they receive no updates.
 func (r *runner) completeHandover() error {
 	deadline, cancel := busy.WithTimeout(context.Background(), startupTimeout, os.Getpid())
 	defer cancel()
 
 	for _, n := range r.fleet.Nodes {
-		for !n.View.IsFrozen() && !n.Services.IngressPortsKnown() {
+		for !n.View.IsFrozen() && !n.Services.HasClaimedSockets() {
 			select {
 			case <-r.Context().Done():
 				return context.Cause(r.Context())
 			case <-deadline.Done():
-				return fmt.Errorf("gave up waiting for the Ingress proxy of node %s after %v; see %s", n.Name, startupTimeout,
+				return fmt.Errorf("gave up waiting for the ports of node %s after %v; see %s", n.Name, startupTimeout,
 					r.inst.LogFile())
 			case <-time.After(10 * time.Millisecond):
 			}

@@ -91,6 +91,7 @@ type Server struct {
 	cfg            Config
 	log            *slog.Logger
 	notReadyReason atomic.Pointer[string] // nil while the server is answering queries
+	socketsClaimed atomic.Bool            // see HasClaimedSockets
 
 	authority Authority // if set, it answers all queries instead of the table and the settings
 
@@ -222,6 +223,9 @@ func (s *Server) Ready() (ok bool, reason string) {
 	return s.cfg.Table.Ready()
 }
 
+// HasClaimedSockets reports whether Run has tried to open its sockets, or has found that it inherits none.
+func (s *Server) HasClaimedSockets() bool { return s.socketsClaimed.Load() }
+
 // shutdownGracePeriod is how long the server waits at shutdown for upstreams to answer the remaining queries.
 const shutdownGracePeriod = 2 * time.Second
 
@@ -238,6 +242,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	// over the sockets before the old one exits.
 	refuseWhileWaiting := s.cfg.AddrsExist && !s.cfg.Handover.HasPredecessor()
 	if refuseWhileWaiting {
+		s.socketsClaimed.Store(true)
 		if err := s.awaitSettings(ctx); err != nil {
 			return nil // ctx is done
 		}
@@ -344,6 +349,7 @@ func (s *Server) openSockets(ctx context.Context) (*listen.Sockets, error) {
 	warned := false
 	for {
 		socks, err := listen.Open(ctx, cfg)
+		s.socketsClaimed.Store(true)
 		if !s.cfg.AddrsExist || !errors.Is(err, listen.ErrPortInUse) {
 			return socks, err
 		}

@@ -353,7 +353,7 @@ func (a *agent) onIngressPortsChange() {
 	a.recordWarning(statuswriter.ProxyService, "PortTaken", text)
 }
 
-// awaitFirstApply waits until the agent has tried to program the kernel and the HTTP proxy has chosen its ports. It
+// awaitFirstApply waits until the agent has tried to program the kernel and its servers have opened their ports. It
 // calls restoreGC between these two waits. It gives up after a minute, because the API server may be unreachable.
 func (a *agent) awaitFirstApply(restoreGC func()) {
 	ctx, cancel := context.WithTimeout(a.Context(), time.Minute)
@@ -362,7 +362,7 @@ func (a *agent) awaitFirstApply(restoreGC func()) {
 	_ = a.statusBoard.Wait(ctx, status.NodeAttempted(a.NodeName))
 	restoreGC()
 
-	for ctx.Err() == nil && !a.serviceLayer.IngressPortsKnown() {
+	for ctx.Err() == nil && !a.serviceLayer.HasClaimedSockets() {
 		select {
 		case <-ctx.Done():
 		case <-time.After(10 * time.Millisecond):

@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/netip"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -141,8 +143,10 @@ func withLoopback(addrs []netip.Addr) []netip.Addr {
 }
 
 // serveWithRetry serves handler on port at each of addrs until ctx is done, and retries after errors. If addrs is
-// empty, it listens on all addresses.
-func (s *Server) serveWithRetry(ctx context.Context, addrs []netip.Addr, port uint16, handler http.Handler) {
+// empty, it listens on all addresses. It sets claimed after the first attempt to listen.
+func (s *Server) serveWithRetry(
+	ctx context.Context, addrs []netip.Addr, port uint16, handler http.Handler, claimed *atomic.Bool,
+) {
 	if len(addrs) == 0 {
 		addrs = []netip.Addr{netip.IPv6Unspecified()} // accepts IPv4 too
 	}
@@ -156,7 +160,11 @@ func (s *Server) serveWithRetry(ctx context.Context, addrs []netip.Addr, port ui
 	}
 
 	for {
-		err := s.listenAndServe(ctx, addrs, port, handler)
+		listeners, err := s.listenAll(ctx, addrs, port)
+		claimed.Store(true)
+		if err == nil {
+			err = s.serve(ctx, listeners, handler)
+		}
 		if ctx.Err() != nil {
 			return
 		}
@@ -177,13 +185,8 @@ func (s *Server) serveWithRetry(ctx context.Context, addrs []netip.Addr, port ui
 	}
 }
 
-// listenAndServe serves handler on port at each of addrs, until ctx is done or a listener fails.
-func (s *Server) listenAndServe(ctx context.Context, addrs []netip.Addr, port uint16, handler http.Handler) error {
-	listeners, err := s.listenAll(ctx, addrs, port)
-	if err != nil {
-		return err
-	}
-
+// serve serves handler on the listeners of a port, until ctx is done or one of them fails.
+func (s *Server) serve(ctx context.Context, listeners []net.Listener, handler http.Handler) error {
 	// If another process has just released this port, it has probably released its other ports too.
 	s.portWaiter.wakeAll()
 	server := newHTTPServer(handler)

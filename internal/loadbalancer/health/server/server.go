@@ -71,6 +71,8 @@ type Server struct {
 	node       atomic.Pointer[model.Node]
 	portWaiter *portWaiter
 
+	healthClaimed, metricsClaimed atomic.Bool // Run has tried to open the port
+
 	mu         sync.Mutex // guards all fields below
 	closed     bool
 	plan       *health.Plan
@@ -355,11 +357,18 @@ func (s *Server) Run(ctx context.Context) error {
 	defer s.closeAll()
 
 	var wg sync.WaitGroup
-	wg.Go(func() { s.serveWithRetry(ctx, withLoopback(s.cfg.Addrs), s.cfg.Port, s.HealthHandler()) })
-	wg.Go(func() { s.serveWithRetry(ctx, s.cfg.MetricsAddrs, s.cfg.MetricsPort, s.metricsHandler()) })
+	wg.Go(func() {
+		s.serveWithRetry(ctx, withLoopback(s.cfg.Addrs), s.cfg.Port, s.HealthHandler(), &s.healthClaimed)
+	})
+	wg.Go(func() {
+		s.serveWithRetry(ctx, s.cfg.MetricsAddrs, s.cfg.MetricsPort, s.metricsHandler(), &s.metricsClaimed)
+	})
 	wg.Wait()
 	return nil
 }
+
+// HasClaimedSockets reports whether Run has tried to open the node's ports, and so holds those that it has inherited.
+func (s *Server) HasClaimedSockets() bool { return s.healthClaimed.Load() && s.metricsClaimed.Load() }
 
 func (s *Server) closeAll() {
 	s.mu.Lock()
