@@ -96,14 +96,7 @@ func TestSocketsAreClaimedOnlyOnceEveryServerHasItsPorts(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			var running sync.WaitGroup
-			t.Cleanup(running.Wait)
-			servers := map[string]func(){}
-			register := func(name string, run func(context.Context) error) {
-				servers[name] = func() { _ = run(t.Context()) }
-			}
-			n.Start(register, register)
-			cfg.DNS.Start(register, register)
+			start := starter(t, n.Start, cfg.DNS.Start)
 			listens := func(name string) bool {
 				open := netnstest.Run(t, ns, "ss", "-Hltn")
 				return !slices.ContainsFunc(ports[name], func(port string) bool { return !strings.Contains(open, port+" ") })
@@ -111,7 +104,7 @@ func TestSocketsAreClaimedOnlyOnceEveryServerHasItsPorts(t *testing.T) {
 
 			for name := range ports {
 				if name != late {
-					running.Go(servers[name])
+					start(name)
 					await(t, "the ports of "+name, func() bool { return listens(name) })
 				}
 			}
@@ -119,12 +112,42 @@ func TestSocketsAreClaimedOnlyOnceEveryServerHasItsPorts(t *testing.T) {
 				t.Error("the sockets count as claimed before the server has started")
 			}
 
-			running.Go(servers[late])
+			start(late)
 			await(t, "the sockets to be claimed", n.HasClaimedSockets)
 			if !listens(late) {
 				t.Errorf("the sockets count as claimed, but not all of %v are open", ports[late])
 			}
 		})
+	}
+}
+
+// The agent's startup probe waits for the same signal, so a DNS server that keeps its port closed must not hold it up.
+func TestAFirstDNSServerNeedsNoCorefileToHaveClaimedItsSockets(t *testing.T) {
+	cfg := config(t)
+	d, err := NewDNS(DNSConfig{Node: cfg.Node, Sockets: cfg.Sockets, Log: cfg.Log, Port: 10053,
+		Zone: dns.Zone{Domain: "cluster.local", DNSService: model.DNSService}})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	start := starter(t, d.Start)
+	start("DNS")
+	start("DNS probes")
+	await(t, "the sockets to be claimed", d.hasClaimedSockets)
+}
+
+// starter returns a function that runs one component of the Start methods until the test ends.
+func starter(t *testing.T, starts ...func(run, serve StartFunc)) func(name string) {
+	components := map[string]func(context.Context) error{}
+	register := func(name string, run func(context.Context) error) { components[name] = run }
+	for _, start := range starts {
+		start(register, register)
+	}
+
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	return func(name string) {
+		running.Go(func() { _ = components[name](t.Context()) })
 	}
 }
 
@@ -174,6 +197,8 @@ func TestANodeWithoutPartsAnswers(t *testing.T) {
 	if got := slices.Sorted(maps.Keys(started(n.Start))); !slices.Equal(got, []string{"data path", "health checks"}) {
 		t.Errorf("it starts %q", got)
 	}
+	starter(t, n.Start)("health checks")
+	await(t, "the sockets to be claimed", n.HasClaimedSockets)
 	n.SetMuted(true)
 	n.WaitForSocketsClosed()
 	if ports, known := n.IngressPorts(); !known || ports.HTTP != 0 || len(n.Problems()) > 0 {

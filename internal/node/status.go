@@ -94,8 +94,9 @@ func (n *Node) IngressPorts() (ports route.Ports, known bool) {
 	return n.ingress.ListenPorts()
 }
 
-// HasClaimedSockets reports whether the node's servers have tried to open their ports, including those of Gateways.
-// During an upgrade, the previous process must keep running until then, or its listening sockets would be closed.
+// HasClaimedSockets reports whether the node's servers have asked for the sockets that they may inherit, including
+// those of Gateways. During an upgrade, the previous process must keep running until then, or its listening sockets
+// would be closed.
 func (n *Node) HasClaimedSockets() bool {
 	_, portsKnown := n.IngressPorts()
 	ingressClaimed := portsKnown && (n.ingress == nil || n.ingress.GatewaysSynced())

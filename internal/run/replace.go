@@ -55,7 +55,7 @@ func (r *runner) lockOrTakeOverInstance(ctx context.Context) (unlock func(), rep
 	return unlock, true, err
 }
 
-// completeHandover waits until every node's servers have opened their ports, and then tells the old process to exit.
+// completeHandover waits until every node's servers have claimed their sockets, and then tells the old process to exit.
 // It does not wait for paused or partitioned nodes, because they receive no updates.
 func (r *runner) completeHandover() error {
 	deadline, cancel := busy.WithTimeout(context.Background(), startupTimeout, os.Getpid())

@@ -60,6 +60,7 @@ func TestAnAgentWithoutACompleteStateReplacesNoOther(t *testing.T) {
 			w.endpoints(one)
 			w.start()
 			w.eventually(one)
+			w.awaitHealthAndMetrics()
 			good := w.healthServer()
 			forbid(c.resource, c.verbs)
 			w.run("--node-name=node1", c.arg).await("does not replace the running one.*" + c.why)

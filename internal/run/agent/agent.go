@@ -353,7 +353,7 @@ func (a *agent) onIngressPortsChange() {
 	a.recordWarning(statuswriter.ProxyService, "PortTaken", text)
 }
 
-// awaitFirstApply waits until the agent has tried to program the kernel and its servers have opened their ports. It
+// awaitFirstApply waits until the agent has tried to program the kernel and its servers have claimed their sockets. It
 // calls restoreGC between these two waits. It gives up after a minute, because the API server may be unreachable.
 func (a *agent) awaitFirstApply(restoreGC func()) {
 	ctx, cancel := context.WithTimeout(a.Context(), time.Minute)

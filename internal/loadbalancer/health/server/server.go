@@ -367,7 +367,7 @@ func (s *Server) Run(ctx context.Context) error {
 	return nil
 }
 
-// HasClaimedSockets reports whether Run has tried to open the node's ports, and so holds those that it has inherited.
+// HasClaimedSockets reports whether Run has tried to open the node's health and metrics ports.
 func (s *Server) HasClaimedSockets() bool { return s.healthClaimed.Load() && s.metricsClaimed.Load() }
 
 func (s *Server) closeAll() {
