@@ -13,7 +13,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"minato/internal/apply/status"
 	"minato/internal/dns"
@@ -22,6 +21,7 @@ import (
 	"minato/internal/sys/handover"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
+	"minato/test/dnstest"
 )
 
 // config is for a node without any parts, in a namespace of its own.
@@ -105,7 +105,7 @@ func TestSocketsAreClaimedOnlyOnceEveryServerHasItsPorts(t *testing.T) {
 			for name := range ports {
 				if name != late {
 					start(name)
-					await(t, "the ports of "+name, func() bool { return listens(name) })
+					dnstest.Await(t, "the ports of "+name, func() bool { return listens(name) })
 				}
 			}
 			if n.HasClaimedSockets() {
@@ -113,7 +113,7 @@ func TestSocketsAreClaimedOnlyOnceEveryServerHasItsPorts(t *testing.T) {
 			}
 
 			start(late)
-			await(t, "the sockets to be claimed", n.HasClaimedSockets)
+			dnstest.Await(t, "the sockets to be claimed", n.HasClaimedSockets)
 			if !listens(late) {
 				t.Errorf("the sockets count as claimed, but not all of %v are open", ports[late])
 			}
@@ -133,7 +133,7 @@ func TestAFirstDNSServerNeedsNoCorefileToHaveClaimedItsSockets(t *testing.T) {
 	start := starter(t, d.Start)
 	start("DNS")
 	start("DNS probes")
-	await(t, "the sockets to be claimed", d.hasClaimedSockets)
+	dnstest.Await(t, "the sockets to be claimed", d.hasClaimedSockets)
 }
 
 // starter returns a function that runs one component of the Start methods until the test ends.
@@ -148,15 +148,6 @@ func starter(t *testing.T, starts ...func(run, serve StartFunc)) func(name strin
 	t.Cleanup(running.Wait)
 	return func(name string) {
 		running.Go(func() { _ = components[name](t.Context()) })
-	}
-}
-
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("gave up waiting for %s", what)
-		}
 	}
 }
 
@@ -198,7 +189,7 @@ func TestANodeWithoutPartsAnswers(t *testing.T) {
 		t.Errorf("it starts %q", got)
 	}
 	starter(t, n.Start)("health checks")
-	await(t, "the sockets to be claimed", n.HasClaimedSockets)
+	dnstest.Await(t, "the sockets to be claimed", n.HasClaimedSockets)
 	n.SetMuted(true)
 	n.WaitForSocketsClosed()
 	if ports, known := n.IngressPorts(); !known || ports.HTTP != 0 || len(n.Problems()) > 0 {
