@@ -69,6 +69,9 @@ type ClientAuth struct {
 // RequestsCertificate reports whether clients are asked for a certificate. a may be nil.
 func (a *ClientAuth) RequestsCertificate() bool { return a != nil && a.Mode != ClientAuthOff }
 
+// RequiresCertificate reports whether clients without a certificate are rejected. a may be nil.
+func (a *ClientAuth) RequiresCertificate() bool { return a != nil && a.Mode == ClientAuthRequired }
+
 // IsAsStrictAs reports whether a is certain to reject every client that other rejects.
 func (a ClientAuth) IsAsStrictAs(other ClientAuth) bool {
 	modeIsAsStrict := a.Mode == ClientAuthRequired || a.Mode == other.Mode

@@ -90,6 +90,49 @@ func TestOpenConnectionsFollowTheCAsOfTheirHost(t *testing.T) {
 	begins(t, "without the Secret", askOver(kept, "x"), "503")
 }
 
+func TestPlainHTTPCannotAvoidARequiredClientCertificate(t *testing.T) {
+	const challenge, https = model.ACMEChallengePath + "/token", "X-Forwarded-Proto: https\r\n"
+	behind := func(proxies string) map[string]string {
+		return map[string]string{"use-forwarded-headers": "true", "proxy-real-ip-cidr": proxies}
+	}
+	ca, _ := newCertificate(t, "ca")
+	for name, c := range map[string]struct {
+		keys                           map[string]string // with keys, the class is nginx
+		annotation, path, header, want string
+	}{
+		"without spec.tls":     {path: "/", want: "403"},
+		"without the redirect": {annotation: "ssl-redirect=false", path: "/", want: "403"},
+		"with the redirect":    {annotation: "force-ssl-redirect=true", path: "/", want: "308"},
+		"an optional one":      {annotation: "auth-tls-verify-client=optional", path: "/", want: "200"},
+		"a snippet's response": {annotation: "server-snippet=location /s { return 200 s; }", path: "/s", want: "403"},
+		"an ACME challenge":    {path: challenge, want: "200"},
+		"an unknown challenge": {path: challenge + "2", want: "403"},
+		"below a challenge":    {path: challenge + "/admin", want: "403"},
+		"a forged scheme":      {path: "/", header: https, want: "403"},
+		"a trusted proxy":      {keys: behind("127.0.0.1"), path: "/", header: https, want: "200"},
+		"its plain client":     {keys: behind("127.0.0.1"), path: "/", want: "403"},
+		"an untrusted proxy":   {keys: behind("192.0.2.1"), path: "/", header: https, want: "403"},
+		"the scheme ws": {keys: behind("127.0.0.1"), annotation: "force-ssl-redirect=true", path: "/",
+			header: "X-Forwarded-Proto: ws\r\n", want: "308"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			class, annotations := "minato", []string{askForCertificates}
+			if c.keys != nil {
+				class = "nginx"
+			}
+			if c.annotation != "" {
+				annotations = append(annotations, c.annotation)
+			}
+
+			app := saying(t, "a")
+			s := startClasses(t, c.keys, serviceAt("a", app), serviceAt("solver", app), caSecret(ca),
+				tlsIngress("a", class, "x", annotations...), tlsIngress("solver", class, "x"+challenge))
+			got := s.raw("GET " + c.path + " HTTP/1.1\r\nHost: x\r\nConnection: close\r\n" + c.header + "\r\n")
+			begins(t, c.path, got, "HTTP/1.1 "+c.want)
+		})
+	}
+}
+
 func TestTheServerForAuthenticationIsToldOfTheCertificate(t *testing.T) {
 	own, _ := newCertificate(t, "own")
 	var told atomic.Value

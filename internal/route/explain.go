@@ -111,6 +111,15 @@ func (p *Plan) explainResult(
 	}
 
 	redirectsToHTTPS := !req.https && result.RedirectsToHTTPS()
+	rule := cmp.Or(result.Rule, result.NotFoundRule)
+	needsHTTPS := !req.https && result.TLSSettings != nil && rule.RefusesPlainHTTP(result.TLSSettings.ClientAuth, path)
+	if needsHTTPS && !redirectsToHTTPS && !rule.FailsClosed() {
+		e.Rule = nil
+		e.Outcome = fmt.Sprintf("answers with error 403: host %s needs a client certificate, and so HTTPS", req.host)
+		e.Advice = []string{"use HTTPS; to redirect clients, add the host to spec.tls, and do not turn ssl-redirect off"}
+		return
+	}
+
 	if e.Rule == nil {
 		e.NotFound = true
 		e.Outcome = fmt.Sprintf("answers with error 404: host %s has no rule for path %s, and no default backend",
@@ -130,11 +139,11 @@ func (p *Plan) explainResult(
 
 	policy := e.Rule.Policy
 	switch {
-	case policy.AppRoot != "" && path.Normalized == "/":
+	case policy.AppRoot != "" && path.Normalized == "/" && !needsHTTPS:
 		e.DirectResponse = true
 		e.Outcome = fmt.Sprintf("redirects to %s with status 302 (%s)", policy.AppRoot, e.Rule.Origin())
 		e.Location = policy.AppRoot
-	case policy.StaticResponse != nil:
+	case policy.StaticResponse != nil && !needsHTTPS:
 		e.DirectResponse = true
 		e.Outcome = describeStaticResponse(e.Rule)
 		e.Location = req.redirectLocation(policy.StaticResponse)

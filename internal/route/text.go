@@ -94,17 +94,17 @@ func RuleAttributes(host *table.Host, rule *table.Rule) []string {
 		return []string{"closed"} // requests are rejected before any redirect
 	}
 
-	var attrs []string
-	if attr := plainHTTPAttribute(host, rule); attr != "" {
-		attrs = append(attrs, attr)
-	}
-
 	// Rules without a host have separate TLS settings for each namespace.
 	security := host.TLSSettings
 	for _, partition := range host.NamespacePartitions {
 		if partition.OwnerNamespace == rule.Source.Namespace {
 			security = partition.TLSSettings
 		}
+	}
+
+	var attrs []string
+	if attr := plainHTTPAttribute(host, rule, security); attr != "" {
+		attrs = append(attrs, attr)
 	}
 	attrs = append(attrs, security.Attributes()...)
 	attrs = append(attrs, rule.ProxyConfig.ParameterKeys()...)
@@ -124,8 +124,8 @@ func RuleAttributes(host *table.Host, rule *table.Rule) []string {
 }
 
 // plainHTTPAttribute returns "http=308" (or another status) if a rule redirects plain HTTP to HTTPS, and "http=served"
-// if the redirect is turned off. Otherwise it returns "".
-func plainHTTPAttribute(host *table.Host, rule *table.Rule) string {
+// if the redirect is turned off, or "http=403" if the host then needs a client certificate. Otherwise it returns "".
+func plainHTTPAttribute(host *table.Host, rule *table.Rule, security *model.HostTLS) string {
 	if rule.Policy.StaticResponse != nil || rule.Passthrough {
 		return "" // the rule treats HTTP and HTTPS alike, or serves no HTTP
 	}
@@ -135,6 +135,8 @@ func plainHTTPAttribute(host *table.Host, rule *table.Rule) string {
 	switch {
 	case mode == model.RedirectAlways || (mode == model.RedirectTLSHosts && hasTLS):
 		return fmt.Sprint("http=", rule.ProxyConfig.RedirectCode())
+	case security != nil && security.ClientAuth.RequiresCertificate() && !rule.ServesACMEChallenges():
+		return "http=403"
 	case mode == model.RedirectNever:
 		return "http=served"
 	}

@@ -92,7 +92,8 @@ func TestWhatTheAnnotationsForTLSProtectAndClose(t *testing.T) {
 	}{
 		{tlsHost{class: "minato", b: ca}, "on on", "clientCertificate=on clientCA=default/ca"},
 		{tlsHost{class: "nginx", a: ca + "auth-tls-verify-client=Off"}, "on on", "clients need a certificate"},
-		{tlsHost{class: "nginx", a: ca + "ssl-redirect=false"}, "on on", "over plain HTTP need no client certificate"},
+		{tlsHost{class: "nginx", a: ca + "ssl-redirect=false"}, "on on", "over plain HTTP without a client certificate"},
+		{tlsHost{class: "minato", a: ca + "ssl-redirect=false"}, "on on", "http=403"},
 		{tlsHost{class: "nginx", a: ca + "auth-tls-error-page=/help"}, "on on", "get error 400"},
 		{tlsHost{class: "nginx", b: ca + "canary=true"}, "on none", ""},
 		{tlsHost{class: "nginx", b: "auth-tls-secret=default/none canary=true"}, "closed none", "no such Secret"},
@@ -168,7 +169,8 @@ func TestExplainMentionsClientCertificates(t *testing.T) {
 		{ca, true, "if the client certificate is from a CA in Secret default/ca"},
 		{ca + "auth-tls-match-cn=CN=a", true, "its subject must match CN=a"},
 		{ca + "auth-tls-match-cn=CN=a", false, "error 403"},
-		{ca + "ssl-redirect=false", false, "not checked over plain HTTP"},
+		{ca + "ssl-redirect=false", false, "error 403"},
+		{ca + "ssl-redirect=false auth-tls-verify-client=optional", false, "not checked over plain HTTP"},
 	} {
 		plan := route.New(tlsHost{class: "minato", a: c.annotations}.snapshot(t))
 		if got := plan.Explain("x", "/a", c.https).Outcome; !strings.Contains(got, c.want) {

@@ -51,6 +51,8 @@ const (
 	rulePaths          difference = "unusual paths of rules"
 	statusPaths        difference = "`/nginx_status` and `/healthz`"
 	refusedValue       difference = "values that validation refuses"
+	malformedOrigin    difference = "a malformed `cors-allow-origin`"
+	plainWithMTLS      difference = "plain HTTP to a host that requires client certificates"
 )
 
 var page = sync.OnceValue(func() string {

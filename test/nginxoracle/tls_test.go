@@ -124,11 +124,15 @@ func TestOnlyTheProxyDescribesTheCertificate(t *testing.T) {
 			differs: differences{"web header Ssl-Client-Cert": trustedHeaders}}))
 }
 
-func TestPlainHTTPNeedsNoClientCertificate(t *testing.T) {
-	for redirect, status := range map[string]string{"true": "308", "false": "200"} {
+func TestPlainHTTPCannotAvoidClientCertificates(t *testing.T) {
+	for redirect, status := range map[string]string{"true": "308", "false": "403"} {
 		t.Run(redirect, func(t *testing.T) {
-			compare(t, mutualTLS("on", map[string]string{"ssl-redirect": redirect}, request{url: "http://app.test/a",
-				header: []string{"ssl-client-verify: SUCCESS"}, expect: outcome{"status": status, verifyField: ""}}))
+			r := request{url: "http://app.test/a", header: []string{"ssl-client-verify: SUCCESS"},
+				expect: outcome{"status": status, "web request": ""}}
+			if status == "403" {
+				r.differs = differences{"*": plainWithMTLS}
+			}
+			compare(t, mutualTLS("on", map[string]string{"ssl-redirect": redirect}, r))
 		})
 	}
 }

@@ -28,7 +28,7 @@ type trial struct {
 }
 
 var valueMarks = map[string]difference{" (refused)": refusedValue, " (closed)": unreadProtection,
-	" (unsupported)": unsupported, " (fails)": failsThere}
+	" (unsupported)": unsupported, " (fails)": failsThere, " (origin)": malformedOrigin}
 
 const (
 	users = "ada:{PLAIN}secret\n"
@@ -151,8 +151,8 @@ func TestValuesOfAnnotations(t *testing.T) {
 		"CORS": {"enable-cors=true", []request{get(page, origin)}, `
 			enable-cors: true | yes
 			cors-allow-origin: * | https://b.test, https://a.test | https://*.test | https://A.test | a.test
-			cors-allow-origin: https://b.test/ | $http_origin | https://b.test, *
-			cors-allow-origin: https://b.test,\nhttps://c.test (refused)
+			cors-allow-origin: https://b.test/ (origin) | $http_origin (origin) | https://b.test, *
+			cors-allow-origin: https://b.test,\nhttps://c.test (origin)
 			cors-allow-headers: X-A, X-B | * (refused) | X-A;X-B | X-A,\nX-B
 			cors-allow-methods: GET,POST | GET,,PUT (refused) | * (refused)
 			cors-expose-headers: X-A, * | X-A;

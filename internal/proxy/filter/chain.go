@@ -33,6 +33,7 @@ var requestFilters = [...]func(*exchange) (answered bool){
 	detectLoop,                 // loop.go
 	findRule,                   // rule.go; first applies the filters of a listener, in listenerauth.go
 	acquireBudget,              // budget.go
+	requireTLSForClientCert,    // clientcert.go
 	redirectToAppRoot,          // directresponse.go
 	handlePreflight,            // cors.go
 	serveDirectResponse,        // directresponse.go

@@ -8,11 +8,12 @@ import (
 	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/trust"
+	"minato/internal/route"
 	"minato/internal/route/table"
 )
 
 // checkHostTLS rejects a request whose connection does not meet the TLS requirements of its host, including client
-// certificates. As in nginx, this check precedes all other responses, and plain HTTP requests need no certificate.
+// certificates. As in nginx, this check precedes all other responses.
 func (x *exchange) checkHostTLS(req table.Request, host *model.HostTLS) (answered bool) {
 	x.clientAuth = host.ClientAuth
 	// An error response needs the class's settings too, and applyRule will not run to apply them.
@@ -42,6 +43,35 @@ func (x *exchange) checkHostTLS(req table.Request, host *model.HostTLS) (answere
 		return false
 	}
 	return x.reject(model.CauseDenied, http.StatusForbidden, "This host needs a client certificate with another subject.")
+}
+
+// requireTLSForClientCert keeps clients from avoiding a required client certificate by using plain HTTP. It redirects
+// them if the rule redirects to HTTPS, and refuses them otherwise.
+func requireTLSForClientCert(x *exchange) bool {
+	if x.clientAuth == nil || x.in.Conn.TLS {
+		return false
+	}
+	if !x.rule.RefusesPlainHTTP(x.clientAuth, x.path) || x.trustedProxyTerminatedTLS() {
+		return false
+	}
+
+	if x.requireHTTPS {
+		return x.respondWithHTTPSRedirect()
+	}
+	return x.reject(model.CauseDenied, http.StatusForbidden, "This host needs a client certificate. Use HTTPS.")
+}
+
+// trustedProxyTerminatedTLS reports whether a trusted proxy says that the client has used TLS. The scheme alone does
+// not prove that, because an ingress-nginx class takes it from any peer.
+func (x *exchange) trustedProxyTerminatedTLS() bool {
+	if x.scheme != "https" && x.scheme != "wss" {
+		return false
+	}
+
+	conn := x.in.Conn
+	mayBeFromAnyPeer := x.nginxClass != nil && len(x.chain.TrustedProxies) == 0 &&
+		conn.LocalPort != route.DefaultPorts.HTTPS
+	return !mayBeFromAnyPeer || model.PrefixesContain(x.nginxClass.TrustedProxies.Ranges, conn.Peer.WithZone(""))
 }
 
 // isMisdirected reports whether the TLS session was negotiated with settings that do not suit the requested host, so

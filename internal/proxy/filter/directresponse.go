@@ -65,10 +65,11 @@ func (x *exchange) applyRedirect(redirect *model.Redirect) bool {
 
 // redirectToHTTPS redirects plain HTTP requests if the rule requires HTTPS.
 func redirectToHTTPS(x *exchange) bool {
-	if x.scheme != "http" || !x.requireHTTPS {
-		return false
-	}
+	return x.scheme == "http" && x.requireHTTPS && x.respondWithHTTPSRedirect()
+}
 
+// respondWithHTTPSRedirect redirects to the request's own URL with HTTPS. It always returns true.
+func (x *exchange) respondWithHTTPSRedirect() bool {
 	host, _ := model.SplitHost(x.host)
 	if x.chain.Ports.HTTPS != route.DefaultPorts.HTTPS || x.policy.ProxyOptions.PortInRedirects {
 		host += ":" + x.chain.httpsPort

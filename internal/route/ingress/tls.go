@@ -108,7 +108,7 @@ func (h *hostBuilder) mergeClientAuth(ingresses []*model.Ingress) *model.ClientA
 	// A client certificate cannot be checked on a passthrough connection. chosen may be nil here.
 	if chosen.RequestsCertificate() {
 		h.failRulesClosed(chosenBy, "impossible with ssl-passthrough", func(r *ruleBuilder) bool { return r.Passthrough })
-		h.reportPlainHTTPBypass(chosenBy, chosen)
+		h.reportRefusedPlainHTTP(chosenBy, chosen)
 	}
 	return chosen
 }
@@ -134,16 +134,16 @@ func (r *ruleBuilder) involvesIngress(ing *model.Ingress) bool {
 		slices.ContainsFunc(r.Backends, func(b table.Backend) bool { return b.Source == Ref(ing.Name) })
 }
 
-// reportPlainHTTPBypass adds a finding if clients can avoid a required client certificate by using plain HTTP.
-func (h *hostBuilder) reportPlainHTTPBypass(ing *model.Ingress, auth *model.ClientAuth) {
+// reportRefusedPlainHTTP adds a finding if ingress-nginx serves plain HTTP without the required client certificate.
+func (h *hostBuilder) reportRefusedPlainHTTP(ing *model.Ingress, auth *model.ClientAuth) {
 	servesPlainHTTP := func(r *ruleBuilder) bool {
 		mode := r.ingress.Policy().HTTPSRedirect
-		return mode == model.RedirectNever || (mode == model.RedirectTLSHosts && h.certificates == nil)
+		isRedirectOff := mode == model.RedirectNever || (mode == model.RedirectTLSHosts && h.certificates == nil)
+		return isRedirectOff && !r.ServesACMEChallenges()
 	}
-	requiresCertificate := auth.Mode == model.ClientAuthRequired
-	if requiresCertificate && auth.Subject == nil && slices.ContainsFunc(h.allRules(), servesPlainHTTP) {
-		h.addFinding(ing.Name, model.ProtectionWeak.Sharedf("requests for %s over plain HTTP need no client "+
-			"certificate; add the host to spec.tls, and do not turn ssl-redirect off", h.describeHost()))
+	if auth.RequiresCertificate() && auth.Subject == nil && slices.ContainsFunc(h.allRules(), servesPlainHTTP) {
+		h.reportNginxDifference(ing, "serves %s over plain HTTP without a client certificate; add the host to spec.tls, "+
+			"and do not turn ssl-redirect off", h.describeHost())
 	}
 }
 

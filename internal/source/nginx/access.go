@@ -20,9 +20,6 @@ const (
 
 var (
 	corsOriginPattern = regexp.MustCompile(`^([a-z]+://(\*\.)?[A-Za-z0-9.-]+(:\d+)?|\*|null)$`)
-	// corsHostPattern matches an origin without a scheme. ingress-nginx skips such entries, while any other invalid
-	// entry makes it allow all origins.
-	corsHostPattern   = regexp.MustCompile(`^(\*\.)?[A-Za-z0-9.-]*(:\d+)?$`)
 	headerListPattern = regexp.MustCompile(`^[A-Za-z0-9_*, -]*$`)
 )
 
@@ -38,6 +35,7 @@ func (r *reader) readCORS() {
 	}
 
 	cors := &model.CORS{
+		Origins:       r.readCORSOrigins(),
 		Methods:       getNames("cors-allow-methods", defaultCORSMethods),
 		Headers:       getNames("cors-allow-headers", defaultCORSHeaders),
 		ExposeHeaders: getNames("cors-expose-headers", ""),
@@ -45,28 +43,32 @@ func (r *reader) readCORS() {
 		Credentials:   r.getBoolOr("cors-allow-credentials", true),
 	}
 
-	// All origins are allowed if the list is not set. As in ingress-nginx, a malformed entry has the same effect.
-	allowAll := r.getString("cors-allow-origin") == ""
-	for _, origin := range r.getList("cors-allow-origin") {
-		switch {
-		case corsOriginPattern.MatchString(origin):
-			cors.Origins = append(cors.Origins, strings.ToLower(origin))
-		// ingress-nginx skips a host without a scheme, and does not allow all origins
-		case corsHostPattern.MatchString(origin):
-			r.reportProblem("cors-allow-origin", "%s is not an origin; write one like https://example.com", origin)
-		default:
-			r.reportHint("cors-allow-origin", "all origins are allowed, because %s is not an origin like https://example.com",
-				redact.URL(origin))
-			allowAll = true
-		}
-	}
-	if allowAll {
-		cors.Origins = []string{"*"}
-	}
-
 	if r.getBool("enable-cors") {
 		r.Policy.CORS = cors
 	}
+}
+
+// readCORSOrigins returns the allowed origins, which are all if cors-allow-origin is not set. An invalid entry allows
+// no origin, whereas in ingress-nginx it can allow all.
+func (r *reader) readCORSOrigins() []string {
+	const name = "cors-allow-origin"
+	if r.getString(name) == "" {
+		return []string{"*"}
+	}
+
+	var origins []string
+	for _, entry := range r.getList(name) {
+		origin := entry
+		if strings.Contains(entry, "://") {
+			origin = strings.TrimSuffix(entry, "/") // browsers add this slash in the address bar
+		}
+		if !corsOriginPattern.MatchString(origin) {
+			r.reportProblem(name, "%s is not an origin, and allows none; write one like https://example.com", redact.URL(entry))
+			continue
+		}
+		origins = append(origins, strings.ToLower(origin))
+	}
+	return origins
 }
 
 // maxLimit is the largest value of a limit-* annotation.

@@ -294,15 +294,31 @@ func TestAnnotations(t *testing.T) {
 	}
 }
 
-// TestOrigins: ingress-nginx leaves out a host without a scheme, but allows all origins if a part cannot be a host.
-func TestOrigins(t *testing.T) {
-	for value, want := range map[string]string{
-		"https://a.example.com, b.example.com": "https://a.example.com", "https://a.example.com/": "*", "$http_origin": "*",
+func TestOnlyValidOriginsAreAllowed(t *testing.T) {
+	for _, c := range []struct {
+		value, want string
+		findings    int // in minato's own class; a taken-over class has one more if ingress-nginx allows all origins
+		nginxAll    bool
+	}{
+		{"", "*", 0, false},
+		{"https://a.example, b.example", "https://a.example", 1, false},
+		{"https://a.example/", "https://a.example", 0, true},
+		{"https://a.example:8443/, https://*.b.example/", "https://a.example:8443 https://*.b.example", 0, true},
+		{"https://a.example/app", "", 1, true},
+		{"$http_origin", "", 1, true},
+		{"*/", "", 1, true},
+		{"'https://a.example', https://b.example", "https://b.example", 1, true},
 	} {
-		s := ParseAnnotations(nil, "default",
-			map[string]string{AnnotationPrefix + "enable-cors": "true", AnnotationPrefix + "cors-allow-origin": value})
-		if got := strings.Join(s.Policy.CORS.Origins, " "); got != want || len(s.Findings) != 1 {
-			t.Errorf("%q: %q, want %q; problems %q", value, got, want, s.Findings)
+		set := map[string]string{AnnotationPrefix + "enable-cors": "true", AnnotationPrefix + "cors-allow-origin": c.value}
+		s := ParseAnnotations(nil, "default", set)
+		if got := strings.Join(s.Policy.CORS.Origins, " "); got != c.want || len(s.Findings) != c.findings {
+			t.Errorf("%q: %q, want %q; problems %q", c.value, got, c.want, s.Findings)
+		}
+
+		s = ParseAnnotations(ParseInstallation(Installation{}), "default", set)
+		told := strings.Contains(strings.Join(s.Findings.Texts(), "\n"), "allows all origins")
+		if got := strings.Join(s.Policy.CORS.Origins, " "); got != c.want || told != c.nginxAll {
+			t.Errorf("%q in a taken-over class: %q, want %q; problems %q", c.value, got, c.want, s.Findings)
 		}
 	}
 }

@@ -20,6 +20,7 @@ const (
 	reactionIgnoreValue nginxReaction = "ignores this value"
 	reactionDropIngress nginxReaction = "does not serve an Ingress with this value"
 	reactionSkipAuth    nginxReaction = "ignores auth-url beside this value"
+	reactionAllowAll    nginxReaction = "allows all origins with this value"
 )
 
 // validationRule describes which values ingress-nginx accepts for some annotations.
@@ -93,7 +94,7 @@ var validationRules = []validationRule{
 	{"auth-cache-key", regexValidator(`[-\w${} ]*`), reactionIgnoreValue},
 	{"rewrite-target app-root", charsetValidator("$"), reactionIgnoreValue},
 	{"mirror-target mirror-host proxy-ssl-name", isValidServerName, reactionIgnoreValue},
-	{"cors-allow-origin", regexValidator(`[^\r\n]*`), reactionIgnoreValue},
+	{"cors-allow-origin", regexValidator(`([-A-Za-z\d.*:, ]|://)*`), reactionAllowAll},
 	{"cors-allow-headers", regexValidator(`[-\w, ]*`), reactionIgnoreValue},
 	{"cors-allow-methods", regexValidator(`( *[A-Za-z]+ *,? *)+`), reactionIgnoreValue},
 	{"cors-expose-headers", regexValidator(`[-\w*, ]*`), reactionIgnoreValue},
