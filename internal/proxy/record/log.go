@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"strings"
 	"time"
 
 	"minato/internal/model"
 	"minato/internal/model/observed"
 	"minato/internal/proxy/message"
 	"minato/internal/route"
+	"minato/internal/text/redact"
 )
 
 // Request is the outcome of a request that has ended.
@@ -64,16 +66,16 @@ func (l AccessLogger) Write(in *message.Request, client, requestID string, r *Re
 	line := logLine{
 		Time:      r.StartTime,
 		Client:    client,
-		User:      user,
+		User:      hideTokenAsUser(user),
 		Method:    in.Method,
 		Host:      in.Host,
-		URI:       in.Target,
+		URI:       hideCredentials(in.Target),
 		Protocol:  in.Protocol,
 		Status:    r.Status,
 		Received:  r.BytesReceived,
 		Sent:      r.BytesSent,
 		Duration:  r.Duration.Seconds(),
-		Referer:   in.Header.Get("Referer"),
+		Referer:   hideCredentials(in.Header.Get("Referer")),
 		UserAgent: in.Header.Get("User-Agent"),
 		RequestID: requestID,
 		Cause:     string(r.Cause),
@@ -98,6 +100,38 @@ func (l AccessLogger) Write(in *message.Request, client, requestID string, r *Re
 		format = line.formatCombined
 	}
 	_, _ = l.Writer.Write(format()) // a full disk must not stop requests
+}
+
+// maxSearchedBytes limits the CPU time that a client can cause with a field that is searched for credentials.
+const maxSearchedBytes = 1024
+
+// hideCredentials masks the credentials in a URL. It masks the end of a long URL without searching it.
+func hideCredentials(url string) string {
+	if !strings.ContainsAny(url, "?#@") {
+		return url
+	}
+	if len(url) <= maxSearchedBytes {
+		return redact.URL(url)
+	}
+
+	// Cut between parameters or path segments, because half of a token may not look like one.
+	head := url[:maxSearchedBytes]
+	end := strings.LastIndexAny(head, "?#&")
+	if end < 0 {
+		end = strings.LastIndexByte(head, '/')
+	}
+	return strings.TrimSuffix(redact.URL(head[:end+1]), redact.Mask) + redact.Mask
+}
+
+// hideTokenAsUser masks a user name that looks like a token, as git and some API clients send it.
+func hideTokenAsUser(user string) string {
+	switch {
+	case user == "":
+		return ""
+	case len(user) > maxSearchedBytes:
+		return redact.Mask
+	}
+	return redact.Value("user", user)
 }
 
 func (l logLine) formatJSON() []byte {
