@@ -2,6 +2,7 @@ package model
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -131,15 +132,24 @@ type BasicAuth struct {
 // them. The zero value rejects every user.
 type Passwords struct {
 	// match is a pointer, so that copies are deeply equal. reflect.DeepEqual never finds two functions equal.
-	match *func(user, password string) bool
+	match *func(context.Context, Login) bool
 }
 
-// HidePasswords wraps a function that checks a user name and a password.
-func HidePasswords(match func(user, password string) bool) Passwords { return Passwords{match: &match} }
+// Login is a client's attempt to authenticate with a password.
+type Login struct {
+	Client         netip.Addr // clients take turns when passwords wait to be checked
+	User, Password string
+}
 
-// Match reports whether password is correct for user.
-func (p Passwords) Match(user, password string) bool {
-	return p.match != nil && (*p.match)(user, password)
+// HidePasswords wraps a function that checks a login.
+func HidePasswords(match func(context.Context, Login) bool) Passwords {
+	return Passwords{match: &match}
+}
+
+// Match reports whether the login's password is correct for its user. It may wait for other logins, and returns false
+// if ctx ends meanwhile.
+func (p Passwords) Match(ctx context.Context, login Login) bool {
+	return p.match != nil && (*p.match)(ctx, login)
 }
 
 // ExternalAuth configures an authentication server that decides whether a request is admitted.

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -16,8 +17,8 @@ import (
 func TestAccess(t *testing.T) {
 	here := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	elsewhere := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
-	basic := &model.BasicAuth{Realm: "Staff", Passwords: model.HidePasswords(func(user, password string) bool {
-		return user == "ada" && password == "secret"
+	basic := &model.BasicAuth{Realm: "Staff", Passwords: model.HidePasswords(func(_ context.Context, l model.Login) bool {
+		return l.User == "ada" && l.Password == "secret"
 	})}
 	for name, c := range map[string]struct {
 		access   model.AccessControl

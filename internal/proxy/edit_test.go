@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"context"
 	"net/http"
 	"testing"
 
@@ -15,7 +16,7 @@ func TestARequestOutlivesThePoolOfItsRule(t *testing.T) {
 	checking, edited := make(chan struct{}), make(chan struct{})
 	i = w.change(i, func(i *model.Ingress) {
 		i.EditPolicy().Access = &model.AccessControl{Basic: &model.BasicAuth{Passwords: model.HidePasswords(
-			func(_, _ string) bool {
+			func(context.Context, model.Login) bool {
 				close(checking)
 				<-edited
 				return true

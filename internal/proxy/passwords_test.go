@@ -1,9 +1,13 @@
 package proxy
 
 import (
+	"context"
 	"fmt"
+	"io"
+	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"minato/internal/model"
 )
@@ -71,5 +75,30 @@ func TestPasswordFilesAsInNginx(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+func TestAPasswordCheckKnowsItsClientAndWhenItLeaves(t *testing.T) {
+	w, clients, left := start(t, nil), make(chan netip.Addr, 1), make(chan struct{})
+	passwords := model.HidePasswords(func(ctx context.Context, l model.Login) bool {
+		clients <- l.Client
+		<-ctx.Done()
+		close(left)
+		return false
+	})
+	w.change(w.serve("x", saying(t, "x")), func(i *model.Ingress) {
+		i.EditPolicy().Access = &model.AccessControl{Basic: &model.BasicAuth{Passwords: passwords}}
+	})
+
+	c := connect(t, w.plain)
+	io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\nAuthorization: Basic YTpi\r\n\r\n")
+	if client := <-clients; client != loopback {
+		t.Errorf("the client is %v", client)
+	}
+	c.Close()
+	select {
+	case <-left:
+	case <-time.After(wait):
+		t.Error("the check still waits, although its client has left")
 	}
 }

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"context"
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -38,7 +39,8 @@ func withPasswords(t *testing.T, file string) (_ model.Passwords, directives str
 		t.Fatal(err)
 	}
 	users, _ := annotation.ParseHtpasswd(file)
-	return model.HidePasswords(users.CheckPassword),
+	check := func(_ context.Context, l model.Login) bool { return users.CheckPassword(l.User, l.Password) }
+	return model.HidePasswords(check),
 		fmt.Sprintf(`auth_basic "Staff"; auth_basic_user_file %s; proxy_set_header Authorization "";`, path)
 }
 

@@ -56,7 +56,7 @@ func planAll(t *testing.T, snapshots ...*model.Snapshot) {
 		}
 		for i := range s.Ingresses() {
 			if a := i.Policy().Access; a != nil && a.Basic != nil {
-				a.Basic.Passwords.Match("bob", "secret")
+				admits(a.Basic.Passwords, "bob", "secret")
 			}
 		}
 	}

@@ -221,7 +221,7 @@ func TestAnIngressFollowsTheSecretOfAnAnnotationWithAnotherPrefix(t *testing.T) 
 				ObjectMeta: metav1.ObjectMeta{Namespace: site.Namespace, Name: "users"}}))
 	})
 	if i := b.Current().Ingress(site); i.Protection().IsRequested() ||
-		!i.Policy().Access.Basic.Passwords.Match("ada", "secret") {
+		!admits(i.Policy().Access.Basic.Passwords, "ada", "secret") {
 		t.Errorf("with the Secret: %v", i.Protection())
 	}
 }

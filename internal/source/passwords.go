@@ -3,12 +3,10 @@ package source
 import (
 	"bytes"
 	"cmp"
-	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -68,8 +66,7 @@ func ConvertPasswordSecret(secret *corev1.Secret) *PasswordSecret {
 // parseUsers parses an htpasswd file. describeLine names an invalid line for the warning, as in "line 3".
 func parseUsers(htpasswd []byte, describeLine func(nginx.InvalidLine) string) gateway.Users {
 	users, invalid := nginx.ParseHtpasswd(string(htpasswd))
-	cache := &loginCache{verify: users.CheckPassword, salt: rand.Text()}
-	out := gateway.Users{Passwords: model.HidePasswords(cache.checkPassword)}
+	out := gateway.Users{Passwords: model.HidePasswords(newLoginChecker(users.CheckPassword).check)}
 
 	switch {
 	case len(invalid) > 0:
@@ -81,43 +78,6 @@ func parseUsers(htpasswd []byte, describeLine func(nginx.InvalidLine) string) ga
 		out.Warning = "it has no user, so nobody can log in"
 	}
 	return out
-}
-
-// loginCache caches successful logins. Verifying a strong hash takes a tenth of a second, and browsers send the
-// password with every request.
-type loginCache struct {
-	verify func(user, password string) bool
-	salt   string // makes the cached hashes useless outside this process
-
-	mu     sync.Mutex // also serializes verify, so that password guessing cannot occupy all CPUs
-	logins sync.Map   // keyed by a hash of the user, the password and the salt
-	size   int        // number of entries in logins
-}
-
-// maxCachedLogins is the size at which a loginCache is cleared. Real password files have far fewer users.
-const maxCachedLogins = 10_000
-
-// checkPassword reports whether password is correct for user, using the cache if possible.
-func (c *loginCache) checkPassword(user, password string) bool {
-	key := sha256.Sum256([]byte(fmt.Sprintf("%q %q %s", user, password, c.salt)))
-	if _, ok := c.logins.Load(key); ok {
-		return true
-	}
-
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	if !c.verify(user, password) {
-		return false
-	}
-
-	c.size++
-	if c.size > maxCachedLogins {
-		c.logins.Clear()
-		c.size = 1
-	}
-	c.logins.Store(key, true)
-	return true
 }
 
 func (p *PasswordSecret) equal(other *PasswordSecret) bool {

@@ -1,6 +1,7 @@
 package source_test
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -17,6 +18,10 @@ const (
 	apr1 = "$apr1$abcdefgh$h9FWgUz3n9YxylKLlR5SQ/"
 	sha1 = "{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ="
 )
+
+func admits(p model.Passwords, user, password string) bool {
+	return p.Match(context.Background(), model.Login{User: user, Password: password})
+}
 
 // protectedBy returns an Ingress with basic authentication after a Secret has been read.
 func protectedBy(t *testing.T, kind string, data map[string]string) *model.Ingress {
@@ -62,8 +67,9 @@ func TestPasswords(t *testing.T) {
 	} {
 		i := protectedBy(t, c.kind, c.data)
 		p := i.Policy().Access.Basic.Passwords
-		if p.Match("ada", "secret") != c.open || i.Protection().IsRequested() != c.closed {
-			t.Errorf("%s: ada may log in: %t, closed because of %q", name, p.Match("ada", "secret"), i.Protection().Annotations)
+		if admits(p, "ada", "secret") != c.open || i.Protection().IsRequested() != c.closed {
+			t.Errorf("%s: ada may log in: %t, closed because of %q", name, admits(p, "ada", "secret"),
+				i.Protection().Annotations)
 		}
 		if got := strings.Join(i.Findings.Texts(), "; "); !strings.Contains(got, c.warning) ||
 			(got == "") != (c.warning == "") ||
@@ -71,7 +77,7 @@ func TestPasswords(t *testing.T) {
 			t.Errorf("%s: the warning is %q, want %q and no password", name, got, c.warning)
 		}
 		for range 2 { // the second time, successes are remembered
-			if p.Match("ada", "secrets") || p.Match("ada", "") || p.Match("eve", "secret") || p.Match("", "") {
+			if admits(p, "ada", "secrets") || admits(p, "ada", "") || admits(p, "eve", "secret") || admits(p, "", "") {
 				t.Errorf("%s: a wrong password is accepted", name)
 			}
 		}
@@ -93,7 +99,7 @@ func TestAChangedPasswordHoldsAtOnce(t *testing.T) {
 				Data: map[string][]byte{"ada": []byte(hash)}}))
 		})
 		p := b.Current().Ingress(site).Policy().Access.Basic.Passwords
-		if p.Match("ada", "secret") != (hash == sha1) || p.Match("ada", "password") == (hash == sha1) {
+		if admits(p, "ada", "secret") != (hash == sha1) || admits(p, "ada", "password") == (hash == sha1) {
 			t.Errorf("not the password of %s", hash)
 		}
 	}

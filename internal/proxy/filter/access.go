@@ -103,7 +103,8 @@ func checkClientAddress(x *exchange, access *model.AccessControl) *denial {
 
 func checkBasicAuth(x *exchange, basic *model.BasicAuth) *denial {
 	user, password, ok := x.in.Header.BasicAuth()
-	if ok && basic.Passwords.Match(user, password) {
+	login := model.Login{Client: clientKey(x.clientAddr), User: user, Password: password}
+	if ok && basic.Passwords.Match(x.ctx, login) {
 		return nil
 	}
 	return &denial{

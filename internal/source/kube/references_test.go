@@ -41,7 +41,8 @@ var (
 // adaMayEnter reports whether the site is open to the user in the Secret.
 func adaMayEnter(s *model.Snapshot) bool {
 	i := s.Ingress(model.NameOf(site))
-	return i != nil && !i.Protection().IsRequested() && i.Policy().Access.Basic.Passwords.Match("ada", "secret")
+	return i != nil && !i.Protection().IsRequested() &&
+		i.Policy().Access.Basic.Passwords.Match(context.Background(), model.Login{User: "ada", Password: "secret"})
 }
 
 // TestOnlyNamedObjectsAreRead: passwords and headers arrive as soon as an Ingress names their Secret and their ConfigMap.
