@@ -74,7 +74,7 @@ dns:
   env: []
   priorityClassName: "" # default: system-cluster-critical
   updateStrategy: {} # default: a new pod starts before an old one terminates
-  # A HorizontalPodAutoscaler instead of replicas. When you enable it, only one pod runs for a moment.
+  # A HorizontalPodAutoscaler instead of replicas.
   autoscaling: {enabled: false, minReplicas: 2, maxReplicas: 10, targetCPUUtilizationPercentage: 80}
 
 # The ingress controller: one workload, Service and ServiceAccount for each IngressClass.
@@ -88,6 +88,7 @@ ingress:
   gatewayAPI: true
   kind: Deployment # or DaemonSet, for a pod on every node
   replicas: 2
+  terminationGracePeriodSeconds: 300 # at least 45 more than worker-shutdown-timeout
   hostPorts: false # also open ports 80 and 443, and the ports below, as hostPorts on the nodes that run a pod
   http3: false # also open UDP port 443, for `use-http3` in the parameters of the IngressClass; Gateways do not need it
   tcpPorts: [] # the ports in ingress-nginx's ConfigMap tcp-services, such as [22]
@@ -115,7 +116,7 @@ ingress:
   env: []
   priorityClassName: ""
   updateStrategy: {} # default: a new pod starts before an old one terminates
-  # A HorizontalPodAutoscaler instead of replicas. When you enable it, only one pod runs for a moment.
+  # A HorizontalPodAutoscaler instead of replicas.
   autoscaling: {enabled: false, minReplicas: 2, maxReplicas: 10, targetCPUUtilizationPercentage: 80}
 
 # For the Prometheus Operator and Grafana; see docs/operate/monitoring.md.

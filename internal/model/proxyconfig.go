@@ -3,6 +3,7 @@ package model
 import (
 	"net/netip"
 	"regexp"
+	"time"
 )
 
 // ProxyConfig holds the HTTP proxy's settings for a whole IngressClass or Gateway. They come either from the ConfigMap
@@ -17,6 +18,8 @@ type ProxyConfig struct {
 
 	Placement      ClassPlacement
 	ClientTimeouts ClientTimeouts
+	// ShutdownTimeout is how long a proxy that is being replaced waits for requests; 0 selects its default.
+	ShutdownTimeout time.Duration
 
 	// ReferencedConfigMaps lists the further ConfigMaps that these settings refer to, such as tcp-services.
 	ReferencedConfigMaps []ObjectName

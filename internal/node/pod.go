@@ -140,6 +140,13 @@ func (p *Pod) SetUnready(unready bool) { p.forcedUnready.Store(unready) }
 // Lameduck returns how long the Pod keeps serving after it is told to stop, as set in the Corefile.
 func (p *Pod) Lameduck() time.Duration { return p.processSettings.Load().Lameduck }
 
+// AwaitLongRequests blocks while requests run that stopping the Pod would cut. See proxy.Server.AwaitLongRequests.
+func (p *Pod) AwaitLongRequests(ctx context.Context) {
+	if p.node.ingress != nil {
+		p.node.ingress.AwaitLongRequests(ctx)
+	}
+}
+
 // livenessTimeout is how long a change may stay unapplied before the liveness probe fails, as in kube-proxy.
 const livenessTimeout = time.Minute
 

@@ -74,8 +74,8 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	return nil
 }
 
-// activatePlan switches new requests to plan. It then frees the backend pools, metrics and rate limit state of the
-// routes that were removed.
+// activatePlan switches new requests to plan. It then closes the tunnels of the routes that were removed, and frees
+// their backend pools, metrics and rate limit state.
 func (s *Server) activatePlan(plan *route.Plan) {
 	old := s.routes.Load()
 	pools, closeRemovedPools := old.Pools.Next(old.Plan, plan)
@@ -83,6 +83,7 @@ func (s *Server) activatePlan(plan *route.Plan) {
 	closeRemovedPools()
 
 	for _, source := range plan.DeletedIngressesAndRoutes(old.Plan) {
+		s.tunnels.CloseRoute(source)
 		for _, chain := range s.allChains() {
 			chain.Forget(source)
 		}

@@ -42,17 +42,22 @@ func caSecret(ca *model.Certificate) string {
 // startClasses has the class minato, and has taken over the class nginx.
 func startClasses(t *testing.T, keys map[string]string, documents ...string) *site {
 	s := startSite(t, func(c *Config) { c.AccessLogWriter = io.Discard })
+	s.takeOver(keys)
+	s.apply(append(documents, ownClass)...)
+	eventually(t, "listening", s.Listening)
+	return s
+}
+
+// takeOver takes over the class nginx, with these keys of its ConfigMap.
+func (s *site) takeOver(keys map[string]string) {
 	s.builder.Update(func(b *source.Batch) {
 		b.Restrictions.TakeOverClass = "nginx"
 		for key, value := range keys {
 			if err := b.Restrictions.AddTakeOverDefault(key + "=" + value); err != nil {
-				t.Fatal(err)
+				s.t.Fatal(err)
 			}
 		}
 	})
-	s.apply(append(documents, ownClass)...)
-	eventually(t, "listening", s.Listening)
-	return s
 }
 
 const askForCertificates = "auth-tls-secret=default/ca"

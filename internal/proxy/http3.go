@@ -69,7 +69,7 @@ func (a *acceptor) stopHTTP3() {
 
 // udpPortHandoverTimeout is how long the previous process may keep a UDP port after a handover before that is reported
 // as a problem.
-const udpPortHandoverTimeout = 75 * time.Second
+const udpPortHandoverTimeout = DefaultRequestTimeout + 15*time.Second
 
 // serveHTTP3WithRetry serves HTTP/3 on a port until ctx is done, and retries after errors such as a port in use.
 func (a *acceptor) serveHTTP3WithRetry(ctx context.Context, port *http3Port) {

@@ -113,6 +113,17 @@ func TestConnectionsWithPassthroughOutliveTheirBackend(t *testing.T) {
 	}
 }
 
+func TestAConnectionWithPassthroughEndsWithItsRoute(t *testing.T) {
+	w := start(t, func(c *Config) { c.Timeouts.BackendIO = 10 * wait })
+	at, trust := tlsBackend(t, "a")
+	w.serve("y", saying(t, "y")) // so that it goes on listening
+	i := w.change(w.serve("x", at), passing)
+	c := w.dialX(t, trust, "")
+	c.expect("a x me")
+	w.edit(func(e *model.Editor) { e.DeleteIngress(i.Name) })
+	expectClosed(t, c.r)
+}
+
 func TestConnectionsWithPassthroughEndAWhileAfterTheServer(t *testing.T) {
 	w := start(t, func(c *Config) { c.GracePeriod = 500 * time.Millisecond })
 	at, trust := tlsBackend(t, "a")

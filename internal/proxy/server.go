@@ -16,6 +16,7 @@
 //	tls.go            terminates TLS, or passes it through; certificate.go creates the default certificate
 //	gatewaytls.go     selects the TLS settings of a Gateway listener; hosttls.go those of an Ingress host
 //	http3.go          serves HTTP/3 next to each TLS port
+//	shutdown.go       decides how long requests and tunnels may continue when the proxy stops
 //	ocsp.go           fetches OCSP responses for stapling
 //	classmetrics.go   exports metrics that are compatible with ingress-nginx
 package proxy
@@ -43,6 +44,7 @@ import (
 	"minato/internal/proxy/record"
 	"minato/internal/proxy/spool"
 	"minato/internal/proxy/stream"
+	"minato/internal/proxy/tunnel"
 	"minato/internal/proxy/upstream"
 	"minato/internal/route"
 	"minato/internal/sys/connlimit"
@@ -77,8 +79,8 @@ type Config struct {
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
 	Timeouts Timeouts
-	// GracePeriod is how long requests and WebSockets may continue when Run ends. It defaults to 2 s, and is at least one
-	// minute if a new process has taken over the ports.
+	// GracePeriod is how long WebSockets may continue when Run ends, and also requests if no other proxy can serve the
+	// ports meanwhile. It defaults to 2 s. See shutdown.go.
 	GracePeriod time.Duration
 }
 
@@ -139,10 +141,6 @@ func (c *Config) setDefaults() error {
 	return nil
 }
 
-// shortGracePeriod is how long requests and WebSockets may continue on a port that is no longer served. It is also the
-// default for Config.GracePeriod.
-const shortGracePeriod = 2 * time.Second
-
 // defaultLingerTimeout is how long idle connections stay open when an HTTP server is replaced by another one. A request
 // that arrives in this time is still answered, and its client is told to reconnect.
 const defaultLingerTimeout = time.Second
@@ -168,6 +166,7 @@ type Server struct {
 	gatewayPorts, classPorts *targetPorts
 	classEntryPoints         classEntryPoints
 
+	tunnels      tunnel.Set
 	streamServer *stream.Server
 	stapler      *ocspStapler
 	http3        http3State
@@ -208,6 +207,11 @@ func New(cfg Config) (*Server, error) {
 	s.gatewayPorts = newTargetPorts(s, diffGatewayPorts)
 	s.classPorts = newTargetPorts(s, diffClassPorts)
 
+	var running *filter.RunningRequests
+	if cfg.Pod.hasHostPorts() { // only AwaitLongRequests needs the count
+		running = filter.NewRunningRequests()
+	}
+
 	dialer := s.newDialer(dialCtx)
 	s.chain = filter.New(filter.Config{
 		Settings:         cfg.Settings,
@@ -216,6 +220,8 @@ func New(cfg Config) (*Server, error) {
 		LoopToken:        loopToken,
 		Spool:            cfg.Spool,
 		Budget:           cfg.Budget,
+		Tunnels:          &s.tunnels,
+		Running:          running,
 		Resolver:         dialer.Resolver,
 		OnBackendFailure: cfg.OnBackendFailure,
 		Metrics:          record.NewMetrics(func(ref model.ObjectRef) bool { return s.Plan().HasIngressOrRoute(ref) }),
@@ -322,6 +328,12 @@ func (s *Server) setListenState(next listenState) {
 func (s *Server) Run(ctx context.Context) error {
 	defer s.close()
 
+	drained := make(chan struct{})
+	var tunnelWG sync.WaitGroup
+	tunnelWG.Go(func() { s.drainTunnels(ctx, drained) })
+	defer tunnelWG.Wait()
+	defer close(drained)
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { s.gatewayPorts.run(ctx) })
@@ -365,17 +377,6 @@ func (s *Server) Run(ctx context.Context) error {
 }
 
 const notServingMessagePrefix = "no Ingress is served: "
-
-// shutdownTimeouts returns the grace period and linger time with which acceptors are stopped when Run ends.
-func (s *Server) shutdownTimeouts() (grace, linger time.Duration) {
-	switch {
-	case s.cfg.HandoverSockets.HasSuccessor():
-		return max(s.cfg.GracePeriod, time.Minute), defaultLingerTimeout
-	case s.cfg.Pod != nil:
-		return s.cfg.GracePeriod, defaultLingerTimeout
-	}
-	return s.cfg.GracePeriod, 0
-}
 
 // close stops the background work, and closes all connections to backends.
 func (s *Server) close() {

@@ -4,10 +4,12 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -91,24 +93,50 @@ func TestASwitchThatNobodyAskedForEndsTheConnection(t *testing.T) {
 	}
 }
 
-func TestAWebSocketOutlivesItsRoute(t *testing.T) {
-	w := start(t, nil)
-	i := w.serve("x", echoUpgrade(t))
-	w.serve("y", saying(t, "y")) // so that it goes on listening
-	c, err := net.Dial("tcp", w.plain)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+func TestAWebSocketEndsOnlyWithItsOwnRoute(t *testing.T) {
+	w := start(t, func(c *Config) { c.Timeouts.BackendIO = 10 * wait })
+	own, other := w.serve("x", echoUpgrade(t)), w.serve("y", saying(t, "y"))
+	w.serve("z", saying(t, "z")) // so that it goes on listening
+	c := connect(t, w.plain)
 	r := upgrade(t, c)
-	w.edit(func(e *model.Editor) { e.DeleteIngress(i.Name) })
-	if got := w.get("http://x/"); !strings.HasPrefix(got, "404 ") {
-		t.Errorf("a new request: %s", got)
-	}
+
+	w.edit(func(e *model.Editor) { e.DeleteIngress(other.Name) })
+	w.change(own, func(i *model.Ingress) { i.EditPolicy().MaxBody = 1 })
 	io.WriteString(c, "still\n")
 	if line, err := r.ReadString('\n'); line != "echo still\n" {
-		t.Errorf("%q %v", line, err)
+		t.Errorf("after other changes: %q %v", line, err)
 	}
+
+	w.edit(func(e *model.Editor) { e.DeleteIngress(own.Name) })
+	expectClosed(t, r)
+}
+
+// expectClosed fails the test unless the proxy closes a connection before its deadline.
+func expectClosed(t *testing.T, r io.Reader) {
+	t.Helper()
+	if _, err := io.ReadAll(r); errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Error("the connection is still open")
+	}
+}
+
+func TestAWebSocketEndsIfItsRouteIsDeletedDuringTheHandshake(t *testing.T) {
+	asked, deleted := make(chan struct{}), make(chan struct{})
+	w := start(t, func(c *Config) { c.Timeouts.BackendIO = 10 * wait })
+	w.serve("y", saying(t, "y"))
+	i := w.serve("x", streams(t, func(c net.Conn) {
+		http.ReadRequest(bufio.NewReader(c))
+		close(asked)
+		<-deleted
+		io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+		io.Copy(io.Discard, c)
+	}))
+
+	c := connect(t, w.plain)
+	io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+	<-asked
+	w.edit(func(e *model.Editor) { e.DeleteIngress(i.Name) })
+	close(deleted)
+	expectClosed(t, c)
 }
 
 func TestWebSocketsEndAWhileAfterTheServer(t *testing.T) {

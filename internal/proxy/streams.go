@@ -26,6 +26,7 @@ func newStreamServer(s *Server) *stream.Server {
 		ReadProxyHeader:     readStreamProxyHeader,
 		ResolveExternalName: s.chain.Resolver.ResolveExternalName,
 		Budget:              s.cfg.Budget,
+		Tunnels:             &s.tunnels,
 		OnChange:            s.cfg.OnChange,
 		Log:                 s.cfg.Log,
 		TargetPort: func(to *route.Stream) uint16 {

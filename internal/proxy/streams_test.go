@@ -91,11 +91,13 @@ func greeting(t *testing.T, name string) string {
 	})
 }
 
-func TestStreamsFollowChangesAndKeepTheirConnections(t *testing.T) {
-	w := startStream(t, nil, greeting(t, "old"))
-	open := w.dial("127.0.0.1")
-	if line, _ := bufio.NewReader(open).ReadString('\n'); line != "old\n" {
-		t.Fatalf("the greeting is %q", line)
+func TestStreamsFollowChangesAndKeepTheirConnectionsUntilTheyAreRemoved(t *testing.T) {
+	w := startStream(t, func(c *model.ProxyConfig) { c.StreamSettings.IdleTimeout = 10 * wait }, greeting(t, "old"))
+	open, last := w.dial("127.0.0.1"), w.dial("127.0.0.1")
+	for _, c := range []net.Conn{open, last} {
+		if line, _ := bufio.NewReader(c).ReadString('\n'); line != "old\n" {
+			t.Fatalf("the greeting is %q", line)
+		}
 	}
 	w.publish(greeting(t, "new"))
 	if got := w.finish(w.dial("127.0.0.1"), "push"); got != "new\npush" {
@@ -105,15 +107,16 @@ func TestStreamsFollowChangesAndKeepTheirConnections(t *testing.T) {
 	if got := w.finish(w.dial("127.0.0.1"), ""); got != "" {
 		t.Errorf("without endpoints: %q", got)
 	}
+	if got := w.finish(open, "still here"); got != "still here" {
+		t.Errorf("the first connection: %q", got)
+	}
 	w.class.Streams = nil
 	w.publish()
 	if c, err := net.Dial("tcp", w.addr); err == nil {
 		c.Close()
 		t.Error("a port that was removed is open")
 	}
-	if got := w.finish(open, "still here"); got != "still here" {
-		t.Errorf("the first connection: %q", got)
-	}
+	expectClosed(t, last)
 }
 
 func TestStreamsTryTheNextBackend(t *testing.T) {

@@ -106,3 +106,24 @@ ingress:
 		t.Errorf("the second class has %+v and %+v", pods, front)
 	}
 }
+
+func TestProxiesGetTimeToFinishLongRequests(t *testing.T) {
+	const ingress, agent = "Deployment minato-system/minato-ingress", "DaemonSet minato-system/minato-agent"
+	for _, c := range []struct {
+		values, workload string
+		want             int64
+	}{
+		{"", ingress, 300},
+		{"ingress: {terminationGracePeriodSeconds: null}", ingress, 300}, // as after --reuse-values
+		{"ingress: {classes: {minato: {terminationGracePeriodSeconds: 3600}}}", ingress, 3600},
+		{"agent: {components: [proxy, ingress]}", agent, 300},
+	} {
+		pod := installation{values: c.values}.objects(t).pods()[c.workload].Spec
+		if got := pod.TerminationGracePeriodSeconds; got == nil || *got != c.want {
+			t.Errorf("%s with %q: the grace period is not %d s", c.workload, c.values, c.want)
+		}
+		if stuck := pod.Containers[0].LivenessProbe.TerminationGracePeriodSeconds; stuck == nil || *stuck > 45 {
+			t.Errorf("%s with %q: a stuck container is restarted late", c.workload, c.values)
+		}
+	}
+}

@@ -200,7 +200,8 @@ spec:
       {{- include "minato.podMetadata" (dict "values" .values "labels" $labels "config" $config) | nindent 6 }}
     spec:
       serviceAccountName: {{ .name }}
-      terminationGracePeriodSeconds: 45 # the program drains by itself
+      {{- $grace := ternary (.values.terminationGracePeriodSeconds | default 300) 45 (eq .workload "ingress") }}
+      terminationGracePeriodSeconds: {{ int $grace }} # the program drains by itself
       {{- include "minato.placement" . | nindent 6 }}
       {{- with .pod }}
       {{- toYaml . | nindent 6 }}
@@ -251,6 +252,9 @@ spec:
           httpGet: {path: /livez, port: 10256}
           timeoutSeconds: 5
           failureThreshold: 6
+          {{- if eq .workload "ingress" }}
+          terminationGracePeriodSeconds: 45 # a stuck proxy does not wait for its requests
+          {{- end }}
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true

@@ -53,6 +53,10 @@ spec:
     spec:
       serviceAccountName: minato-agent
       hostNetwork: true
+      {{- if has "ingress" .Values.agent.components }}
+      # After a new agent has taken over, the old one finishes its HTTP requests.
+      terminationGracePeriodSeconds: {{ int (.Values.ingress.terminationGracePeriodSeconds | default 300) }}
+      {{- end }}
       dnsPolicy: Default # the cluster's DNS is behind a Service
       {{- include "minato.placement" $pods | nindent 6 }}
       containers:
@@ -79,11 +83,17 @@ spec:
           periodSeconds: 2
           timeoutSeconds: 5
           failureThreshold: 150
+          {{- if has "ingress" .Values.agent.components }}
+          terminationGracePeriodSeconds: 30
+          {{- end }}
         readinessProbe: # kube-proxy may have the port, and has no /readyz
           httpGet: {host: 127.0.0.1, path: /livez, port: {{ $health }}}
         livenessProbe:
           httpGet: {host: 127.0.0.1, path: /livez, port: {{ $health }}}
           failureThreshold: 6
+          {{- if has "ingress" .Values.agent.components }}
+          terminationGracePeriodSeconds: 30
+          {{- end }}
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true

@@ -20,6 +20,7 @@ import (
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/record"
 	"minato/internal/proxy/spool"
+	"minato/internal/proxy/tunnel"
 	"minato/internal/proxy/upstream"
 	"minato/internal/route"
 	"minato/internal/sys/connlimit"
@@ -77,6 +78,8 @@ type Config struct {
 	BodyReadTimeout  time.Duration // how long a client may pause while sending a body
 	Spool            *spool.Store
 	Budget           *connlimit.Budget
+	Tunnels          *tunnel.Set
+	Running          *RunningRequests // may be nil
 	Metrics          *record.Metrics
 	AccessLogger     record.AccessLogger
 	Log              *slog.Logger
@@ -130,6 +133,7 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 
 	x := c.beginExchange(ctx, in, client)
 	defer x.finish()
+	x.beginCounting()
 
 	for _, filter := range &requestFilters {
 		if filter(x) {
@@ -148,6 +152,10 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 	// over budget: the 500 has a body, and sending it could block on a slow client.
 	if !x.overBudget {
 		checkExpansionLimit(x)
+	}
+
+	if backend := x.response.Tunnel; backend != nil {
+		x.response.Tunnel = x.trackTunnel(tunnel.Upgraded, backend, func() { backend.Close() })
 	}
 
 	var err error

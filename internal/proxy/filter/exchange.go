@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"minato/internal/model"
@@ -16,6 +17,7 @@ import (
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/record"
 	"minato/internal/proxy/spool"
+	"minato/internal/proxy/tunnel"
 	"minato/internal/proxy/upstream"
 	"minato/internal/route/table"
 	"minato/internal/sys/connlimit"
@@ -52,6 +54,9 @@ type exchange struct {
 	overBudget        bool // acquireBudget has rejected the request
 	waitForFlush      bool // wait until the response is sent; see responsesPerFlushWait
 	holdsUploadWindow bool // the request is counted in Chain.uploadWindows
+
+	runningGroup *atomic.Int64 // set while the request is counted in Config.Running
+	tunnel       *tunnel.Conn  // set once the request has become a tunnel
 
 	releaseRateLimit   func() // frees the request's slot in the rate limiter; may be nil
 	authResponseHeader message.Header
@@ -141,6 +146,10 @@ func (x *exchange) finish() {
 		x.call.End()
 	}
 	x.releaseBudget()
+	x.endCounting()
+	if x.tunnel != nil {
+		c.Tunnels.Remove(x.tunnel)
+	}
 
 	outcome.Duration = time.Since(x.startTime)
 	x.in.Conn.LimitSlot.EndRequest(x.startTime.Add(outcome.Duration))

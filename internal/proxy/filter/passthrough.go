@@ -10,6 +10,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/proxy/message"
+	"minato/internal/proxy/tunnel"
 	"minato/internal/proxy/upstream"
 	"minato/internal/proxy/wire"
 	"minato/internal/route/table"
@@ -74,5 +75,8 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.
 
 	x.respondWith(http.StatusOK) // only for the log and the metrics; nothing is sent
 	x.responseSource = fromBackend
-	wire.CopyBidirectional(ctx, client, backendConn, c.BodyReadTimeout)
+
+	ctx, abort := context.WithCancel(ctx)
+	defer abort()
+	wire.CopyBidirectional(ctx, client, x.trackTunnel(tunnel.Opaque, backendConn, abort), c.BodyReadTimeout)
 }

@@ -2,7 +2,7 @@
 // connections and datagrams unchanged, and parses nothing but the PROXY protocol.
 //
 // A socket stays open as long as its IngressClass has the port. Each new connection uses the latest route.Stream, and
-// established ones continue until drain.Timers closes them.
+// established ones continue until the port is removed, or drain.Timers closes them.
 //
 //	server.go  opens and closes the ports, and chooses backends
 //	tcp.go     forwards connections
@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/proxy/tunnel"
 	"minato/internal/route"
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/handover"
@@ -36,6 +37,7 @@ type Config struct {
 	HandoverSockets *handover.Set
 	Addrs           []netip.Addr
 	Budget          *connlimit.Budget
+	Tunnels         *tunnel.Set
 	Dial            func(context.Context, model.ServiceName, model.BackendKey) (net.Conn, error)
 	ConnectTimeout  time.Duration // how long a backend may take to accept a connection
 	// TargetPort returns the port to listen on for a stream, or 0 if none is available.
@@ -73,10 +75,16 @@ type portKey struct {
 	targetPort        uint16
 }
 
+// route returns the name under which the port's connections are tracked. It stays the same if the target port changes.
+func (k portKey) route() model.ObjectRef {
+	return model.ObjectRef{Kind: "Stream", ObjectName: model.ObjectName{Namespace: k.class, Name: k.streamName}}
+}
+
 type port struct {
 	portKey
 	stream      atomic.Pointer[route.Stream]
 	nextBackend atomic.Uint32 // round-robin counter
+	isDeleted   atomic.Bool   // the class no longer has the port
 	sockets     []io.Closer   // nil while the port could not be opened
 	problem     string
 }
@@ -104,6 +112,7 @@ func (s *Server) Apply(plan *route.Plan) {
 
 	// Move the ports that are still wanted from s.ports to next. Those left in s.ports are then closed.
 	next := map[portKey]*port{}
+	keptRoutes := map[model.ObjectRef]bool{}
 	for _, stream := range streams {
 		key := portKey{class: stream.Class.Class, streamName: stream.Name(), targetPort: s.cfg.TargetPort(stream)}
 		p := s.ports[key]
@@ -113,10 +122,15 @@ func (s *Server) Apply(plan *route.Plan) {
 		}
 		p.stream.Store(stream)
 		next[key] = p
+		keptRoutes[key.route()] = true
 	}
 
 	for _, removed := range s.ports {
 		removed.close()
+		if !keptRoutes[removed.route()] {
+			removed.isDeleted.Store(true)
+			s.cfg.Tunnels.CloseRoute(removed.route())
+		}
 		if removed.problem != "" {
 			s.cfg.OnChange()
 		}

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"minato/internal/proxy/tunnel"
 	"minato/internal/proxy/wire"
 	"minato/internal/sys/connlimit"
 )
@@ -94,7 +95,14 @@ func (s *Server) forwardTCP(p *port, client net.Conn, peer netip.AddrPort) error
 		}
 	}
 
-	copyUntilIdle(s.ctx, client, backend, stream.Class.StreamSettings.IdleTimeout)
+	ctx, abort := context.WithCancel(s.ctx)
+	defer abort()
+	tracked := s.cfg.Tunnels.Add(p.route(), tunnel.Opaque, backend, abort)
+	defer s.cfg.Tunnels.Remove(tracked)
+
+	if !p.isDeleted.Load() { // the port may have been removed during the dial
+		copyUntilIdle(ctx, client, tracked, stream.Class.StreamSettings.IdleTimeout)
+	}
 	return nil
 }
 

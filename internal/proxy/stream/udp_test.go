@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/proxy/tunnel"
 	"minato/internal/route"
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/netns"
@@ -35,7 +36,8 @@ func startUDP(t *testing.T, settings model.StreamSettings) *udpWorld {
 		return w.ns.DialContext(ctx, to.Protocol.String(), to.Backend.String())
 	}
 	w.Server = New(Config{Budget: connlimit.NewWithCapacity(1<<20, 1<<30, slog.Default()).Budget, Dial: dial,
-		Netns: w.ns, Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, ConnectTimeout: netnstest.LongTimeout,
+		Tunnels: new(tunnel.Set),
+		Netns:   w.ns, Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, ConnectTimeout: netnstest.LongTimeout,
 		TargetPort: func(s *route.Stream) uint16 { return s.Port }, OnChange: func() {}, Log: slog.New(slog.DiscardHandler),
 		Admit: func(_ *model.ProxyConfig, peer netip.Addr, _ net.Conn) bool { return peer.String() != "127.0.0.9" }})
 	ctx, cancel := context.WithCancel(t.Context())

@@ -268,8 +268,8 @@ func (a *agent) start() (err error) {
 	return nil
 }
 
-// ingressDrainTimeout is how long in-flight Ingress requests may continue during shutdown. Kubernetes kills the pod
-// after 30 s.
+// ingressDrainTimeout is how long in-flight Ingress requests may continue if the agent stops without a successor.
+// The node's ports are closed meanwhile.
 const ingressDrainTimeout = 20 * time.Second
 
 // nodeConfig builds the configuration of this node's Service layer.

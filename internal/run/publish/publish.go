@@ -13,6 +13,7 @@ import (
 
 	"minato/internal/apply/status"
 	"minato/internal/model"
+	"minato/internal/proxy"
 	"minato/internal/route"
 	"minato/internal/run/instance"
 	"minato/internal/run/lifecycle"
@@ -148,8 +149,9 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 		}
 
 		forwarder := portforward.New(portforward.Config{
-			OnError:          logFailure,
-			HalfCloseTimeout: portforward.UntrustedHalfCloseTimeout,
+			OnError:             logFailure,
+			HalfCloseTimeout:    portforward.UntrustedHalfCloseTimeout,
+			HandoverGracePeriod: proxy.DefaultRequestTimeout,
 		})
 
 		for _, l := range p.ingressListeners {

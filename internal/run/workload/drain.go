@@ -13,11 +13,11 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// The pod's termination grace period is 45 s. It accepts new clients for up to maxDrainTime, and then has
-// requestGracePeriod to finish their requests.
+// A terminating pod accepts new clients for up to maxDrainTime. An Ingress pod then waits up to 240 s for requests, and
+// closeGracePeriod for WebSockets. The chart's termination grace period of 300 s covers the sum.
 const (
-	maxDrainTime       = corefile.MaxLameduck
-	requestGracePeriod = 12 * time.Second
+	maxDrainTime     = corefile.MaxLameduck
+	closeGracePeriod = 12 * time.Second
 
 	// proxyUpdateDelay is how long service proxies are given to notice that the pod has left its Services. It matches
 	// CoreDNS's lameduck period under kubeadm. Clients of a slower proxy keep arriving, which extends the drain.
@@ -52,7 +52,7 @@ func (w *workload) drain() {
 			return
 		}
 	}
-	w.Log.Info("drained; closing connections", "after", time.Since(start).Round(time.Millisecond))
+	w.Log.Info("drained; finishing open requests", "after", time.Since(start).Round(time.Millisecond))
 }
 
 // endpointState summarizes how the pod appears in EndpointSlices.

@@ -116,6 +116,7 @@ func Run(ctx context.Context, cfg Config) error {
 	select {
 	case <-ctx.Done():
 		w.drain()
+		w.pod.AwaitLongRequests(w.Context())
 	case <-w.Context().Done():
 	}
 	return w.Err()
@@ -344,7 +345,7 @@ func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
 		Settings:          ingress.Settings,
 		ClusterDomain:     w.ClusterDomain,
 		ProxyServicePorts: statuswriter.ProxyServiceTargetPorts,
-		GracePeriod:       requestGracePeriod,
+		GracePeriod:       closeGracePeriod,
 		Pod:               &proxy.PodConfig{ProxyService: ingress.Service},
 		OnListenChange:    w.targetPortsChanged.Notify,
 		ConnectionBudget:  limits.Budget,

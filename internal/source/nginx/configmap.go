@@ -169,6 +169,7 @@ func (g *GlobalConfig) readProxyKeys(keys *reader) {
 	g.readStreams(keys)
 	g.retryAnyMethod = keys.getBool("retry-non-idempotent")
 	g.readConnections(keys)
+	g.readShutdownTimeout(keys)
 	g.readAccessLog(keys)
 	g.readTLS(keys)
 	g.readTrustedProxies(keys)

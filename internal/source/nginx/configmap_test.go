@@ -1,9 +1,11 @@
 package nginx
 
 import (
+	"math"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"minato/internal/model"
 )
@@ -34,5 +36,16 @@ func TestPathsWithoutAuthenticationCanBeChosen(t *testing.T) {
 	g := ParseConfigMap(model.ObjectName{}, map[string]string{"no-auth-locations": ""})
 	if len(g.NoAuthPrefixes) > 0 || !slices.Equal(g.NoRedirectPrefixes, []string{model.ACMEChallengePath}) {
 		t.Errorf("no authentication for %q, no redirect for %q", g.NoAuthPrefixes, g.NoRedirectPrefixes)
+	}
+}
+
+func TestWorkerShutdownTimeout(t *testing.T) {
+	for value, want := range map[string]time.Duration{
+		"": 0, "soon": 0, "90": 90 * time.Second, "10m": 10 * time.Minute, "0s": math.MaxInt64,
+	} {
+		g := ParseConfigMap(model.ObjectName{}, map[string]string{"worker-shutdown-timeout": value})
+		if g.ShutdownTimeout != want || len(g.IgnoredKeys) > 0 || (len(g.Findings) > 0) != (value == "soon") {
+			t.Errorf("%q: %v, want %v; ignored %q, findings %q", value, g.ShutdownTimeout, want, g.IgnoredKeys, g.Findings)
+		}
 	}
 }

@@ -34,6 +34,18 @@ func (g *GlobalConfig) readConnections(keys *reader) {
 	}
 }
 
+// readShutdownTimeout reads worker-shutdown-timeout. In nginx, 0 means no limit.
+func (g *GlobalConfig) readShutdownTimeout(keys *reader) {
+	const unset = -1
+	switch timeout := keys.getDuration("worker-shutdown-timeout", unset); timeout {
+	case unset:
+	case 0:
+		g.ShutdownTimeout = math.MaxInt64
+	default:
+		g.ShutdownTimeout = timeout
+	}
+}
+
 // getClientTimeout returns a timeout that is given in seconds. A result of 0 selects the proxy's default.
 func (r *reader) getClientTimeout(name string) time.Duration {
 	seconds := r.getInt(name, math.MaxInt32, -1)

@@ -34,6 +34,9 @@ type Config struct {
 	MaxSessions int
 	// HalfCloseTimeout is how long a TCP connection may be idle after one side has closed; 0 is forever.
 	HalfCloseTimeout time.Duration
+	// HandoverGracePeriod is how long connections may continue after the next process has taken over the ports. The
+	// default is one minute.
+	HandoverGracePeriod time.Duration
 }
 
 // UntrustedHalfCloseTimeout is the HalfCloseTimeout for untrusted clients. Without it, they could use up a connection
@@ -52,19 +55,17 @@ type Forwarder struct {
 func New(cfg Config) *Forwarder {
 	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, DefaultIdleTimeout)
 	cfg.MaxSessions = cmp.Or(cfg.MaxSessions, DefaultMaxSessions)
+	cfg.HandoverGracePeriod = cmp.Or(cfg.HandoverGracePeriod, time.Minute)
 	f := &Forwarder{cfg: cfg}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f
 }
 
-// handoverGracePeriod is how long existing connections may continue after the next process has taken over the ports.
-const handoverGracePeriod = time.Minute
-
 // Shutdown closes all connections, and waits for that. The caller must close the ports first. If they were handed over
-// to the next process, existing connections get handoverGracePeriod to finish.
+// to the next process, existing connections get HandoverGracePeriod to finish.
 func (f *Forwarder) Shutdown(handedOver bool) {
 	if handedOver {
-		defer time.AfterFunc(handoverGracePeriod, f.cancel).Stop()
+		defer time.AfterFunc(f.cfg.HandoverGracePeriod, f.cancel).Stop()
 	} else {
 		f.cancel()
 	}
