@@ -1,6 +1,8 @@
 package chart
 
 import (
+	"cmp"
+	"fmt"
 	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -65,6 +67,43 @@ func TestAnAutoscalerOwnsTheReplicas(t *testing.T) {
 	pods := get[*appsv1.Deployment](t, all, "Deployment kube-system/minato-dns").Spec
 	if pods.Replicas != nil || *scaler.MinReplicas != 2 || scaler.MaxReplicas != 4 || pods.Strategy.Type != "Recreate" {
 		t.Errorf("replicas %v with %v, and the autoscaler %+v", pods.Replicas, pods.Strategy, scaler)
+	}
+}
+
+func TestTurningAutoscalingOnKeepsThePods(t *testing.T) {
+	const (
+		name   = "name: minato-dns, namespace: kube-system"
+		scaler = "{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {" + name + "}}"
+		kept   = `annotations: {minato.io/replicas-kept: "true"}, `
+	)
+	applied := func(field string) string {
+		return `managedFields: [{manager: helm, operation: Apply, fieldsV1: {"f:spec": {"` + field + `": {}}}},
+			{manager: kube-controller-manager, operation: Update, subresource: status}]`
+	}
+	for step, c := range map[string]struct {
+		metadata       string
+		isScaled       bool
+		replicas, want int32 // 0: the manifest has no replicas
+	}{
+		"turning it on":                    {replicas: 5, want: 5},
+		"turning it on with a single pod":  {replicas: 1, want: 2},
+		"a later upgrade":                  {metadata: kept, isScaled: true, replicas: 7, want: 7},
+		"it has always been on":            {isScaled: true, replicas: 7},
+		"server-side, Helm owns the field": {metadata: kept + applied("f:replicas"), isScaled: true, replicas: 5, want: 5},
+		"server-side, the autoscaler does": {metadata: kept + applied("f:template"), isScaled: true, replicas: 7},
+	} {
+		cluster := []string{fmt.Sprintf("{apiVersion: apps/v1, kind: Deployment, metadata: {%s, %s}, spec: {replicas: %d}}",
+			name, c.metadata, c.replicas)}
+		if c.isScaled {
+			cluster = append(cluster, scaler)
+		}
+
+		all := installation{values: "dns: {autoscaling: {enabled: true}}", cluster: cluster}.objects(t)
+		pods := get[*appsv1.Deployment](t, all, "Deployment kube-system/minato-dns")
+		got, isMarked := *cmp.Or(pods.Spec.Replicas, new(int32)), pods.Annotations["minato.io/replicas-kept"] != ""
+		if got != c.want || isMarked != (c.want > 0) {
+			t.Errorf("%s: %d replicas, want %d; annotations %v", step, got, c.want, pods.Annotations)
+		}
 	}
 }
 

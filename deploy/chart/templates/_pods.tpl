@@ -80,6 +80,24 @@ subjects: [{kind: ServiceAccount, name: {{ .account }}, namespace: {{ .in }}}
 {{- end -}}
 
 {{/*
+The replicas that the autoscaled Deployment .name in .namespace must keep stating, if any. Dropping the field would
+shrink it to one pod. With server-side apply, that holds until the autoscaler has taken the field over. Helm's older
+way of patching drops whatever its last manifest had, so an annotation records that.
+*/}}
+{{- define "minato.keptReplicas" -}}
+{{- with lookup "apps/v1" "Deployment" $.namespace $.name -}}
+  {{- $keep := or (dig "metadata" "annotations" "minato.io/replicas-kept" "" .)
+        (not (lookup "autoscaling/v2" "HorizontalPodAutoscaler" $.namespace $.name)) -}}
+  {{- range .metadata.managedFields -}}
+    {{- if and (eq .operation "Apply") (hasPrefix "helm" .manager) (not .subresource) -}}
+      {{- $keep = hasKey (dig "fieldsV1" "f:spec" dict .) "f:replicas" -}}
+    {{- end -}}
+  {{- end -}}
+  {{- if $keep }}{{ max .spec.replicas $.least }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
 A workload of ordinary pods: its account, rights, Lease, settings, disruption budget and pods. It needs root,
 values, workload, name, namespace, selector, ports, and the resources that it reads beside Services.
 Optional: labels of the pods, annotations of the Deployment, args, rules for the cluster, localRules for its
@@ -95,6 +113,12 @@ namespace, priority, spread for what happens if the pods cannot be spread, and p
 {{- end -}}
 {{- if and $everyNode (or $scaling.enabled .values.topologySpreadConstraints) -}}
   {{- fail (printf "%s is a DaemonSet, which can have neither autoscaling nor topologySpreadConstraints" .name) -}}
+{{- end -}}
+{{- $kept := "" -}}
+{{- $annotations := merge (dict) (.annotations | default dict) -}}
+{{- if $scaling.enabled -}}
+  {{- $kept = include "minato.keptReplicas" (dict "namespace" .namespace "name" .name "least" ($scaling.minReplicas | default 2)) -}}
+  {{- if $kept }}{{ $_ := set $annotations "minato.io/replicas-kept" "true" }}{{ end -}}
 {{- end -}}
 apiVersion: v1
 kind: ServiceAccount
@@ -183,11 +207,13 @@ metadata:
   name: {{ .name }}
   namespace: {{ .namespace }}
   labels: {{ toJson .selector }}
-  {{- with .annotations }}
+  {{- with $annotations }}
   annotations: {{ toJson . }}
   {{- end }}
 spec:
-  {{- if not (or $everyNode $scaling.enabled) }}
+  {{- if $kept }}
+  replicas: {{ $kept }}
+  {{- else if not (or $everyNode $scaling.enabled) }}
   replicas: {{ ternary 2 .values.replicas (kindIs "invalid" .values.replicas) }}
   {{- end }}
   selector: {matchLabels: {{ toJson .selector }}}
