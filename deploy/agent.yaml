@@ -38,6 +38,8 @@ spec:
     spec:
       serviceAccountName: minato-agent
       hostNetwork: true
+      # After a new agent has taken over, the old one finishes its HTTP requests.
+      terminationGracePeriodSeconds: 300
       dnsPolicy: Default # the cluster's DNS is behind a Service
       nodeSelector: {"kubernetes.io/os":"linux"}
       tolerations: [{"operator":"Exists"}]
@@ -66,11 +68,13 @@ spec:
           periodSeconds: 2
           timeoutSeconds: 5
           failureThreshold: 150
+          terminationGracePeriodSeconds: 30
         readinessProbe: # kube-proxy may have the port, and has no /readyz
           httpGet: {host: 127.0.0.1, path: /livez, port: 10256}
         livenessProbe:
           httpGet: {host: 127.0.0.1, path: /livez, port: 10256}
           failureThreshold: 6
+          terminationGracePeriodSeconds: 30
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
