@@ -262,7 +262,6 @@ type Service struct {
 	Slices              []*BackendSlice // sorted by name
 	Selector            string          // "app=web,tier=front", sorted; empty for a selectorless Service
 	SessionAffinity     time.Duration   // the ClientIP timeout; 0 means no affinity
-	SourceRanges        []netip.Prefix
 	HealthCheckNodePort uint16
 	HasKongPlugins      bool // KongPluginsAnnotation is set
 	PublishNotReady     bool
@@ -274,6 +273,12 @@ type Service struct {
 	LoadBalancerHosts   []string     // the hostnames in status.loadBalancer.ingress
 	GatewayUID          string       // UID of the Gateway that this Service exposes; usually empty
 	Findings            Findings     // warnings for the user about invalid or ignored fields
+	// SourceRanges lists the clients that may connect, or is empty if all may. SourceFilter says where it applies.
+	SourceRanges               []netip.Prefix
+	SourceRangesFromAnnotation bool // SourceRanges comes from SourceRangesAnnotation, not from the spec
+	// GuardsAllFrontends is true if the Service has source ranges and minato is its load balancer. No other load balancer
+	// then needs the NodePorts, or filters clients before they reach a node.
+	GuardsAllFrontends bool
 	// DrainTimeout is the value of DrainAnnotation, or nil if the annotation is not set.
 	DrainTimeout *time.Duration
 	// GatewayAnnotations holds all annotations of the Service if it exposes a Gateway, and is nil otherwise. The leader

@@ -5,21 +5,57 @@ import (
 	"slices"
 )
 
-// AllowedSourceRanges returns the client ranges that node n admits to frontend f, sorted and without overlaps. An empty
-// result admits every client. spec.loadBalancerSourceRanges applies only to load balancer addresses.
-func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
-	if f.Kind != LoadBalancer {
-		return nil
+// SourceFilter says which clients may connect to a frontend. The zero value admits all clients.
+type SourceFilter struct {
+	// Ranges lists the client CIDRs that may connect, sorted and without overlaps. If it is empty, all clients may.
+	Ranges []netip.Prefix
+	// AdmitsCluster is true if nodes and pods may connect although they are outside Ranges.
+	AdmitsCluster bool
+}
+
+// Admits reports whether client may connect. cluster is the result of Snapshot.ClusterSourceCIDRs.
+func (f SourceFilter) Admits(client netip.Addr, cluster []netip.Prefix) bool {
+	if len(f.Ranges) == 0 || PrefixesContain(f.Ranges, client) {
+		return true
+	}
+	return f.AdmitsCluster && PrefixesContain(cluster, client)
+}
+
+// ForScope returns the filter for the clients of one scope. Every client of the scope Inside is a node or a pod.
+func (f SourceFilter) ForScope(scope Scope) SourceFilter {
+	if scope == Inside && f.AdmitsCluster {
+		return SourceFilter{}
+	}
+	return f
+}
+
+// Covers reports whether f admits every client that other admits.
+func (f SourceFilter) Covers(other SourceFilter) bool {
+	if len(f.Ranges) == 0 {
+		return true
+	}
+	return len(other.Ranges) > 0 && PrefixesCover(f.Ranges, other.Ranges) && (f.AdmitsCluster || !other.AdmitsCluster)
+}
+
+// SourceFilter returns the clients that node n admits to frontend f. n may be nil.
+//
+// As in kube-proxy, spec.loadBalancerSourceRanges restricts all clients at the load balancer addresses of the IP
+// families that it lists. Everything else is the load balancer's job. Where that is minato, the ranges close every
+// external frontend, but only to clients outside the cluster, because the others can use the ClusterIP anyway.
+func (s *Service) SourceFilter(f Frontend, n *Node) SourceFilter {
+	if len(s.SourceRanges) == 0 || !f.Kind.IsExternal() {
+		return SourceFilter{}
 	}
 
+	addr := f.Addr.Addr()
 	var allowed []netip.Prefix
 	includesNode := false
 	for _, p := range s.SourceRanges {
-		if p.Addr().Is6() != f.Addr.Addr().Is6() {
+		if p.Addr().Is6() != addr.Is6() {
 			continue
 		}
 		if p.Bits() == 0 {
-			return nil // 0.0.0.0/0 or ::/0 lifts the restriction
+			return SourceFilter{} // 0.0.0.0/0 or ::/0 lifts the restriction
 		}
 		if n != nil && slices.ContainsFunc(n.Addrs, p.Contains) {
 			includesNode = true
@@ -27,12 +63,68 @@ func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
 		allowed = append(allowed, p.Masked())
 	}
 
-	// A node that has the load balancer IP on an interface uses that IP as its source address. If the node is allowed,
-	// that IP must therefore be allowed too.
-	if includesNode {
-		allowed = append(allowed, netip.PrefixFrom(f.Addr.Addr(), f.Addr.Addr().BitLen()))
+	restrictsAllClients := f.Kind == LoadBalancer && len(allowed) > 0 && !s.SourceRangesFromAnnotation
+	switch {
+	case restrictsAllClients:
+		// A node that has the load balancer IP on an interface uses that IP as its source address. If the node is allowed,
+		// that IP must therefore be allowed too.
+		if includesNode {
+			allowed = append(allowed, netip.PrefixFrom(addr, addr.BitLen()))
+		}
+		return SourceFilter{Ranges: DisjointPrefixes(allowed)}
+	case !s.GuardsAllFrontends:
+		return SourceFilter{}
+	case len(allowed) == 0:
+		allowed = []netip.Prefix{NoClientRange(addr.Is6())}
 	}
-	return DisjointPrefixes(allowed)
+	return SourceFilter{Ranges: DisjointPrefixes(allowed), AdmitsCluster: true}
+}
+
+// NoClientRange returns a source range that contains no client: 0.0.0.0/32 or ::/128.
+func NoClientRange(ipv6 bool) netip.Prefix {
+	if ipv6 {
+		return netip.PrefixFrom(netip.IPv6Unspecified(), 128)
+	}
+	return netip.PrefixFrom(netip.IPv4Unspecified(), 32)
+}
+
+// SpecSourceRanges returns the source ranges if they come from spec.loadBalancerSourceRanges, and nil otherwise.
+func (s *Service) SpecSourceRanges() []netip.Prefix {
+	if s.SourceRangesFromAnnotation {
+		return nil
+	}
+	return s.SourceRanges
+}
+
+// SourceRangesAnnotation is the older form of spec.loadBalancerSourceRanges. It counts only if that field is empty.
+const SourceRangesAnnotation = "service.beta.kubernetes.io/load-balancer-source-ranges"
+
+// SourceRangesSetting names the setting that holds the source ranges, for messages.
+func (s *Service) SourceRangesSetting() string {
+	if s.SourceRangesFromAnnotation {
+		return "the annotation load-balancer-source-ranges"
+	}
+	return "spec.loadBalancerSourceRanges"
+}
+
+// ClusterSourceCIDRs returns the source addresses by which node n recognizes all nodes and pods, sorted and without
+// overlaps. n may be nil.
+func (s *Snapshot) ClusterSourceCIDRs(n *Node) []netip.Prefix {
+	var cidrs []netip.Prefix
+	if n != nil && n.KubeProxy != nil { // some CNI plugins ignore the Nodes' pod CIDRs
+		cidrs = slices.Clone(n.KubeProxy.ClusterCIDRs)
+	}
+	for node := range s.Nodes() {
+		cidrs = append(cidrs, node.PodCIDRs...)
+		for _, addr := range node.Addrs {
+			cidrs = append(cidrs, netip.PrefixFrom(addr, addr.BitLen()))
+		}
+	}
+
+	for i, cidr := range cidrs {
+		cidrs[i] = cidr.Masked()
+	}
+	return DisjointPrefixes(cidrs)
 }
 
 // IngressService is the Service that exposes the Ingress proxies.
@@ -49,19 +141,10 @@ func (s *Snapshot) ProxyServiceAdmits(name ServiceName, client netip.Addr) bool 
 		return true
 	}
 
-	// A node may use the Service's own address as its source; see AllowedSourceRanges.
+	// A node that has one of the Service's IPs on an interface may use it as its source address.
 	if slices.Contains(svc.LoadBalancerAddrs, client) || slices.Contains(svc.ClusterIPs, client) {
 		return true
 	}
-	// A node that has one of the Service's IPs on an interface may use it as its source address.
-
-	// If there are no ranges for the client's IP family, that family is unrestricted, provided that the Service has it.
-	isClientFamily := func(addr netip.Addr) bool { return addr.Is6() == client.Is6() }
-	isClientFamilyRange := func(p netip.Prefix) bool { return p.Addr().Is6() == client.Is6() }
-	if slices.ContainsFunc(svc.ClusterIPs, isClientFamily) && !slices.ContainsFunc(svc.SourceRanges, isClientFamilyRange) {
-		return true
-	}
-
 	return s.IsNodeOrPod(client)
 }
 

@@ -105,6 +105,8 @@ func (s *Service) attributes() string {
 	addIf(s.SessionAffinity > 0, "affinity=%s", s.SessionAffinity)
 	addIf(s.DrainTimeout != nil, "drainTimeout=%s", s.DrainTimeout)
 	addIf(len(s.SourceRanges) > 0, "sources=%v", s.SourceRanges)
+	addIf(s.SourceRangesFromAnnotation, "sourcesFromAnnotation")
+	addIf(s.GuardsAllFrontends, "guardsAllFrontends")
 	addIf(s.HealthCheckNodePort > 0, "healthCheckNodePort=%d", s.HealthCheckNodePort)
 	addIf(s.PublishNotReady, "publishNotReady")
 	addIf(s.PreferSameNode, "prefer=SameNode")

@@ -40,8 +40,8 @@ func (s *internalPortSet) adjustForService(svc *model.Service, delta int) {
 		}
 	}
 
-	// loadBalancerSourceRanges does not protect node ports and ClusterIPs. So block those too, for a proxy Service that
-	// restricts its clients and for the metrics port of the DNS Service.
+	// Source ranges admit the proxies at node ports and ClusterIPs. So block those too, for a proxy Service that restricts
+	// its clients and for the metrics port of the DNS Service.
 	isRestricted := (isProxy && len(svc.SourceRanges) > 0) || svc.IsInternalGatewayService()
 	for _, port := range svc.Ports {
 		if isRestricted || (isDNS && port.Port == model.DNSMetricsPort) {

@@ -81,12 +81,6 @@ func findIgnoredAnnotations(svc *corev1.Service) model.Findings {
 		}
 	}
 
-	const sourceRangesKey = corev1.AnnotationLoadBalancerSourceRangesKey
-	if svc.Annotations[sourceRangesKey] != "" && len(svc.Spec.LoadBalancerSourceRanges) == 0 {
-		warnings.Add(model.SettingIgnored.Sharedf("minato keeps no client out because of annotation %s; use "+
-			"spec.loadBalancerSourceRanges", sourceRangesKey))
-	}
-
 	if unknown := unknownMetalLBAnnotations(svc); len(unknown) > 0 {
 		warnings.Add(model.SettingIgnored.Sharedf("annotation %s has no effect; MetalLB's annotations are %s",
 			slices.Min(unknown), strings.Join(metalLBAnnotationNames[:3], ", ")))

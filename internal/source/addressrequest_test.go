@@ -87,7 +87,7 @@ func TestAnnotationsThatLookLikeSettingsButHaveNoEffectAreNamed(t *testing.T) {
 		"example.com/address-pool":                               false,
 	} {
 		o := newService("web", "10.96.0.20", "")
-		o.Spec.Type, o.Annotations = corev1.ServiceTypeLoadBalancer, map[string]string{key: "x"}
+		o.Spec.Type, o.Annotations = corev1.ServiceTypeLoadBalancer, map[string]string{key: "192.0.2.0/24"}
 		warnings := func(class string) []string {
 			b := complete()
 			b.Update(func(b *source.Batch) { b.LoadBalancing.Class = class; b.Services.Set(source.ConvertService(o)) })

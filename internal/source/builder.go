@@ -36,6 +36,7 @@
 //	subscribers.go    notifies readers of new snapshots
 //	nodeview.go       adapts snapshots for the agent of one node
 //	service.go        converts Services, with frontend.go (addresses) and addressrequest.go (the requested address)
+//	sourceranges.go   converts source ranges, and decides which frontends they guard
 //	statusowner.go    detects which controller wrote the load balancer status of a Service
 //	endpointslice.go  converts EndpointSlices, with intern.go (shared strings)
 //	node.go           converts Nodes

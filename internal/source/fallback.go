@@ -27,7 +27,7 @@ import (
 const (
 	fallbackLastGood   = "its last good version stays in force"
 	fallbackNoEffect   = "it has no effect"
-	fallbackCloseVIPs  = "its last good version stays in force, except at its load balancer addresses, which are closed"
+	fallbackCloseVIPs  = "its last good version stays in force, except at its external addresses, which are closed"
 	fallbackClosePaths = "its paths answer 503"
 	fallbackCloseHosts = "its hosts answer 503"
 	fallbackCloseAuth  = "the Ingresses that use its passwords answer 503, and the routes 500"
@@ -141,12 +141,10 @@ func serviceFallback(svc *corev1.Service, last *ServiceObject, hasLast bool) (fa
 		return &ServiceObject{*placeholderService(newest)}, fallbackNoEffect
 	}
 
-	panicErr := guard.Run(func() {
-		newest.SourceRanges = parseSourceRanges(svc.Spec.LoadBalancerSourceRanges, warnings)
-	})
+	panicErr := guard.Run(func() { setSourceRanges(newest, svc, warnings) })
 	// If the new source ranges are unreadable or may be stricter, the last good version could admit too many clients.
 	if panicErr != nil || mayRestrictClients(newest, &last.Service) {
-		return &ServiceObject{*withoutLoadBalancerFrontends(&last.Service)}, fallbackCloseVIPs
+		return &ServiceObject{*withoutExternalFrontends(&last.Service)}, fallbackCloseVIPs
 	}
 	return nil, ""
 }
@@ -165,16 +163,15 @@ func placeholderNode(node *model.Node) *model.Node {
 
 // mayRestrictClients reports whether the newest version of a Service may block clients that the last good one admits.
 func mayRestrictClients(newest, lastGood *model.Service) bool {
-	return len(newest.SourceRanges) > 0 && !slices.Equal(newest.SourceRanges, lastGood.SourceRanges)
+	isUnchanged := slices.Equal(newest.SourceRanges, lastGood.SourceRanges) &&
+		newest.SourceRangesFromAnnotation == lastGood.SourceRangesFromAnnotation
+	return len(newest.SourceRanges) > 0 && !isUnchanged
 }
 
-// withoutLoadBalancerFrontends returns a copy of svc without its load balancer frontends, the only ones to which source
-// ranges apply.
-func withoutLoadBalancerFrontends(svc *model.Service) *model.Service {
+// withoutExternalFrontends returns a copy of svc without the frontends to which source ranges can apply.
+func withoutExternalFrontends(svc *model.Service) *model.Service {
 	out := *svc
-	out.Frontends = slices.DeleteFunc(slices.Clone(svc.Frontends), func(f model.Frontend) bool {
-		return f.Kind == model.LoadBalancer
-	})
+	out.Frontends = slices.DeleteFunc(slices.Clone(svc.Frontends), func(f model.Frontend) bool { return f.Kind.IsExternal() })
 	return &out
 }
 
@@ -243,7 +240,7 @@ func fallbacksForPart(part model.SnapshotPart, newest, lastGood *model.Snapshot)
 			// There is no good version, so only keep the load balancer addresses reserved.
 			return []fallback{useService(placeholderService(svc), fallbackNoEffect)}
 		case svc != nil && mayRestrictClients(svc, last):
-			return []fallback{useService(withoutLoadBalancerFrontends(last), fallbackCloseVIPs)}
+			return []fallback{useService(withoutExternalFrontends(last), fallbackCloseVIPs)}
 		}
 
 	case model.IngressPart:

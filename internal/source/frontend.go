@@ -75,7 +75,7 @@ func hasClusterIPFamily(svc *model.Service, ipv6 bool) bool {
 }
 
 // buildFrontends returns the frontends of a proxied Service, without duplicates. An address that is both a load
-// balancer address and an externalIP counts as the former, so that loadBalancerSourceRanges apply to it.
+// balancer address and an externalIP counts as the former, so that source ranges always apply to it.
 func buildFrontends(svc *model.Service, loadBalancerIPs, externalIPs []netip.Addr) []model.Frontend {
 	const ipv4, ipv6 = false, true
 

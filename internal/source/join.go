@@ -19,6 +19,7 @@ type joiner struct {
 	claims             claimTable
 	shareIndex         shareIndex
 	machines           machineIndex
+	restrictedServices map[*serviceRecord]bool // GuardsAllFrontends of each Service with source ranges
 	agents             agentTracker
 	interner           interner
 	metalLB            *metallb.Configuration
@@ -57,6 +58,8 @@ func newJoiner() joiner {
 		takenOverRefs:   newTakenOverIndex(),
 		gateways:        gateway.NewGraph(),
 		shareIndex:      newShareIndex(),
+
+		restrictedServices: map[*serviceRecord]bool{},
 	}
 }
 
@@ -158,6 +161,7 @@ func (j *joiner) applyServiceChanges(changed map[*serviceRecord]struct{}) {
 		if rec.object != nil {
 			j.claims.removeService(rec)
 			j.indexFrontends(rec, -1)
+			delete(j.restrictedServices, rec)
 			rec.object = nil
 		}
 
@@ -251,6 +255,7 @@ func (j *joiner) joinService(rec *serviceRecord) *model.Service {
 	joined := rec.withSlices(frontends)
 	joined.ShadowingFrontends = j.shadowingFrontends(joined.Frontends)
 	j.addShares(rec, &joined.Service)
+	j.setSourceRangeScope(rec, &joined.Service)
 
 	// To save memory, let the stored Service and the snapshot share one struct if they differ only in their
 	// EndpointSlices, as they usually do.
@@ -258,6 +263,7 @@ func (j *joiner) joinService(rec *serviceRecord) *model.Service {
 		slices.Equal(joined.Frontends, rec.object.Frontends) &&
 		len(joined.Findings) == len(rec.object.Findings) &&
 		joined.Shares == nil &&
+		!joined.GuardsAllFrontends &&
 		joined.ShadowingFrontends == nil
 	if onlySlicesDiffer {
 		rec.object = joined

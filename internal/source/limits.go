@@ -20,7 +20,7 @@ import (
 // such as ports times addresses. Without these limits, an object of 1 MB could use all memory or take hours.
 const (
 	maxFrontends       = 200_000   // per Service
-	maxSourceRanges    = 1_000_000 // per Service, counted once for each load balancer frontend
+	maxSourceRanges    = 1_000_000 // per Service, counted once for each external frontend
 	maxBackends        = 100_000   // per EndpointSlice
 	maxHosts           = 10_000    // per Ingress
 	maxServerAliases   = 1_000     // per Ingress
@@ -49,13 +49,14 @@ func CheckSize(obj metav1.Object) error {
 func checkServiceSize(svc *corev1.Service) error {
 	ports := len(svc.Spec.Ports)
 	lbAddrs := len(svc.Status.LoadBalancer.Ingress)
-	sourceRanges := len(svc.Spec.LoadBalancerSourceRanges)
+	cidrs, _ := rawSourceRanges(svc)
 	families := max(1, len(svc.Spec.ClusterIPs))
 	addrs := 2*families + len(svc.Spec.ExternalIPs) + lbAddrs // each family has a ClusterIP and a NodePort
+	externalAddrs := addrs - families
 
 	return cmp.Or(
 		checkLimit(maxFrontends, "pairs of a port and an address", ports, addrs),
-		checkLimit(maxSourceRanges, "source ranges for all ports and load balancer addresses", ports, lbAddrs, sourceRanges),
+		checkLimit(maxSourceRanges, "source ranges for all ports and external addresses", ports, externalAddrs, len(cidrs)),
 	)
 }
 

@@ -64,7 +64,7 @@ func TestObjectsThatWouldTakeTooMuchAreRefused(t *testing.T) {
 	}{
 		{"251000 pairs of a port and an address", apiFields("v1", "Service", "default", "large", nil,
 			fields{"spec": fields{"ports": manyPorts(500), "externalIPs": numbered(500, "198.18.@")}})},
-		{"1500000 source ranges", apiFields("v1", "Service", "default", "large", nil,
+		{"3000000 source ranges", apiFields("v1", "Service", "default", "large", nil,
 			fields{"spec": fields{"ports": manyPorts(300), "loadBalancerSourceRanges": numbered(5000, "10.@.0/24")},
 				"status": fields{"loadBalancer": fields{"ingress": []fields{{"ip": "192.0.2.7"}}}}})},
 		{"500000 pairs of a port and an endpoint", apiFields("discovery.k8s.io/v1", "EndpointSlice", "default", "large", nil,

@@ -47,6 +47,9 @@ type Batch struct {
 
 	Restrictions  AdminRestrictions // must be set before any object is stored
 	LoadBalancing LoadBalancerDefaults
+	// AwaitsLoadBalancing means that the address pools will be listed, perhaps after the first snapshot. It must be set
+	// before any object is stored.
+	AwaitsLoadBalancing bool
 
 	// LocalNodeOnly means that Nodes contains only the agent's own node. Any address may then belong to another node.
 	LocalNodeOnly bool

@@ -3,7 +3,6 @@ package source
 import (
 	"net/netip"
 	"reflect"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -69,7 +68,7 @@ func ConvertService(apiSvc *corev1.Service) *ServiceObject {
 
 	setTrafficPolicies(svc, spec)
 	svc.SessionAffinity = affinityTimeout(spec)
-	svc.SourceRanges = parseSourceRanges(spec.LoadBalancerSourceRanges, &warnings)
+	setSourceRanges(svc, apiSvc, &warnings)
 
 	annotations, annotationFindings := annotation.Parse("Service", apiSvc.Annotations)
 	svc.LoadBalancer = parseAddressRequest(apiSvc, annotations, &warnings)
@@ -206,36 +205,4 @@ func affinityTimeout(spec *corev1.ServiceSpec) time.Duration {
 		return defaultAffinityTimeout
 	}
 	return time.Duration(seconds) * time.Second
-}
-
-// parseSourceRanges parses loadBalancerSourceRanges. If one range covers a whole IP family, it drops all ranges of that
-// family, because that is the same as having none.
-func parseSourceRanges(cidrs []string, warnings *model.Warnings) []netip.Prefix {
-	var ranges []netip.Prefix
-	var allowsAllIPv4, allowsAllIPv6 bool
-	for _, cidr := range cidrs {
-		if strings.TrimSpace(cidr) == "" {
-			continue
-		}
-
-		prefix, hadHostBits, ok := parsePrefix(cidr)
-		if !ok {
-			warnings.Addf("loadBalancerSourceRanges: %q is not an address range", cidr)
-			continue
-		}
-		if hadHostBits {
-			warnings.Addf("loadBalancerSourceRanges: %q has address bits after its prefix length, so it is read as %s",
-				cidr, prefix)
-		}
-
-		if prefix.Bits() == 0 {
-			allowsAllIPv4 = allowsAllIPv4 || prefix.Addr().Is4()
-			allowsAllIPv6 = allowsAllIPv6 || prefix.Addr().Is6()
-		}
-		ranges = append(ranges, prefix)
-	}
-
-	return slices.DeleteFunc(ranges, func(p netip.Prefix) bool {
-		return (allowsAllIPv4 && p.Addr().Is4()) || (allowsAllIPv6 && p.Addr().Is6())
-	})
 }

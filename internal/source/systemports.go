@@ -244,14 +244,20 @@ func hasForeignStatus(svc *model.Service) bool {
 	return author != model.AuthorMinato && author != model.AuthorMetalLB
 }
 
-// updatePools stores the new address pools. It rewrites each Service whose external address has entered or left a pool,
-// because only an address outside all pools can belong to another load balancer (Frontend.FromOtherLoadBalancer).
+// updatePools stores the new load balancing configuration, and rewrites the Services that depend on a change of it. An
+// external address that has entered or left a pool matters, because only an address outside all pools can belong to
+// another load balancer (Frontend.FromOtherLoadBalancer).
 func (j *joiner) updatePools(e *model.Editor, next *model.LoadBalancing) {
 	last := j.machines.pools
 	j.machines.pools = next
 
 	sameRanges := func(a, b model.Pool) bool { return slices.Equal(a.Ranges, b.Ranges) }
-	if last != nil && slices.EqualFunc(last.Pools, next.Pools, sameRanges) {
+	isUnchanged := last != nil &&
+		slices.EqualFunc(last.Pools, next.Pools, sameRanges) &&
+		last.OtherLoadBalancer == next.OtherLoadBalancer &&
+		last.Problem == next.Problem &&
+		last.HasPoolsInOtherNamespaces == next.HasPoolsInOtherNamespaces
+	if isUnchanged {
 		return
 	}
 
@@ -262,6 +268,8 @@ func (j *joiner) updatePools(e *model.Editor, next *model.LoadBalancing) {
 			j.markServicesDirty(addr)
 		}
 	}
+	j.markChangedSourceRangeScopes()
+
 	// Write the Services that were just marked as dirty.
 	j.commitServices(e, map[*serviceRecord]struct{}{})
 }

@@ -125,7 +125,7 @@ func TestLoadBalancerAddressServesClientsInRangeOnly(t *testing.T) {
 	if _, err := netnstest.EchoWithShortTimeout(w.outside, "tcp", "172.30.0.201:80"); !timedOut(err) {
 		t.Errorf("a client out of range: got %v, want silence", err)
 	}
-	netnstest.MustEcho(t, w.outside, "tcp", nodeAddr+":30002") // ranges do not hold for node ports
+	netnstest.MustEcho(t, w.outside, "tcp", nodeAddr+":30002") // another load balancer may need the NodePort
 	w.listing()
 }
 

@@ -8,5 +8,8 @@
 // TestMinatoInThePlaceOfKubeProxy needs no cases: it sends the same probes through kube-proxy's proxier and through
 // minato-agent, in several kinds of networks, and compares the results.
 //
+// In all these tests, another load balancer has given the addresses. Where minato has, it closes more than kube-proxy
+// on purpose: see TestSourceRangesCloseEveryExternalAddressToStrangers in test/netns.
+//
 // It has a module of its own, so that minato itself does not depend on kube-proxy.
 package oracle

@@ -220,8 +220,8 @@ func portLine(s *model.Service, p model.Port, ipv6 bool, check uint16) (text str
 			out.LoadBalancers = append(out.LoadBalancers, addr)
 		}
 	}
-	for _, r := range s.SourceRanges {
-		if r.Addr().Is6() == ipv6 {
+	for _, r := range s.SpecSourceRanges() {
+		if r.Addr().Is6() == ipv6 && r.Bits() > 0 { // kube-proxy lists no range for a family that is open
 			out.SourceRanges = append(out.SourceRanges, r.String())
 		}
 	}

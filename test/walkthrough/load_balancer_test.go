@@ -93,13 +93,15 @@ func (e ways) ranges(t *testing.T) {
 			return e.w.OnLAN("curl", "-s", "-m", "2", "--interface", netnstest.HostAddr, "http://"+address)
 		}
 	}
-	wantAll(t, all, from("192.168.3.33:30082")) // there is a way: source ranges do not hold for NodePorts
 	const curlTimedOut = 28
-	for range 5 {
-		if r := from("192.168.3.100:8080")(); r.Code() != curlTimedOut {
-			t.Errorf("a client out of range gets %q (%v), want silence", r.Output(), r.Err)
+	for _, address := range []string{"192.168.3.100:8080", "192.168.3.33:30082"} {
+		for range 3 {
+			if r := from(address)(); r.Code() != curlTimedOut {
+				t.Errorf("a client out of range gets %q (%v) at %s, want silence", r.Output(), r.Err, address)
+			}
 		}
 	}
+	wantAll(t, all, e.onLAN("192.168.3.33:30082"))
 	r := e.w.Verb("explain", "192.168.3.100:8080", "--from", netnstest.HostAddr)
 	allowed := "192.168.3.0/24"
 	if e.s.fromArticle() {

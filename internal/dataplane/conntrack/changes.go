@@ -35,7 +35,7 @@ func canLeaveStaleFlows(change model.ServiceChange) bool {
 		if !slices.Equal(old.ShadowingFrontends, svc.ShadowingFrontends) || !slices.Contains(old.Frontends, f) {
 			return true
 		}
-		if excludesClients(old.AllowedSourceRanges(f, nil), svc.AllowedSourceRanges(f, nil)) {
+		if !svc.SourceFilter(f, nil).Covers(old.SourceFilter(f, nil)) {
 			return true
 		}
 		if !backendsUnchanged && needsEndpointCleanup(servingEndpoints(&old, f), servingEndpoints(svc, f)) {
@@ -49,12 +49,6 @@ func canLeaveStaleFlows(change model.ServiceChange) bool {
 // their EndpointSlices, and always returns false for a Service with weighted backends.
 func sameBackends(a, b *model.Service) bool {
 	return slices.Equal(a.Slices, b.Slices) && len(a.Shares)+len(b.Shares) == 0
-}
-
-// excludesClients reports whether some clients lose access when the source ranges change from before to after. An empty
-// list admits all clients.
-func excludesClients(before, after []netip.Prefix) bool {
-	return len(after) > 0 && (len(before) == 0 || !model.PrefixesCover(after, before))
 }
 
 // needsEndpointCleanup reports whether an endpoint was removed, or the first one was added.

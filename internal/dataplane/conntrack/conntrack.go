@@ -110,8 +110,9 @@ func New(table Table, ns netns.NS, log *slog.Logger) *Cleaner {
 // flowPolicy says which flows to a destination are still valid.
 type flowPolicy struct {
 	endpoints       map[netip.AddrPort]bool // serving endpoints
-	sourceRanges    []netip.Prefix          // client CIDRs that may connect; if empty, all clients may
-	frontendRemoved bool                    // the frontend is gone, so all flows with DNAT are stale
+	clients         model.SourceFilter
+	clusterSources  []netip.Prefix // the addresses of nodes and pods
+	frontendRemoved bool           // the frontend is gone, so all flows with DNAT are stale
 }
 
 func (p flowPolicy) keepsFlow(flow nfnl.Flow) bool {
@@ -121,7 +122,7 @@ func (p flowPolicy) keepsFlow(flow nfnl.Flow) bool {
 	if !p.endpoints[flow.ReplySrc] {
 		return false
 	}
-	return len(p.sourceRanges) == 0 || model.PrefixesContain(p.sourceRanges, flow.Src.Addr())
+	return p.clients.Admits(flow.Src.Addr(), p.clusterSources)
 }
 
 // MarkFrontendRemoved records that a frontend was deleted or replaced. Clean later deletes its flows, unless the kernel
@@ -163,6 +164,8 @@ type ProgrammedState struct {
 	Unprogrammed map[model.ServiceName]bool // Services that could not be programmed
 	FailedClosed map[model.ServiceName]bool // unprogrammed Services that drop all new connections instead
 	HasFrontend  func(nftables.Key) bool    // reports whether the kernel has a frontend
+	// ClusterSources lists the addresses of nodes and pods, if any Service's source ranges admit them.
+	ClusterSources []netip.Prefix
 }
 
 // Clean deletes the stale UDP and SCTP flows of the frontends and Services that were marked as changed.
@@ -213,7 +216,11 @@ func (c *Cleaner) buildFlowPolicies(state ProgrammedState) map[destination]flowP
 			if !needsFlowCleanup(f.Protocol) {
 				continue
 			}
-			policy := flowPolicy{endpoints: servingEndpoints(svc, f), sourceRanges: svc.AllowedSourceRanges(f, node)}
+			policy := flowPolicy{
+				endpoints:      servingEndpoints(svc, f),
+				clients:        svc.SourceFilter(f, node),
+				clusterSources: state.ClusterSources,
+			}
 			for _, dst := range frontendDestinations(svc, f, node) {
 				policies[dst] = policy
 			}

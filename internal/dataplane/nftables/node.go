@@ -28,6 +28,10 @@ type NodePlan struct {
 	// NodePortCIDRs limits NodePorts to the machine's addresses within these ranges.
 	NodePortCIDRs []netip.Prefix
 
+	// ClusterSourceCIDRs recognizes all nodes and pods, for the frontends with AdmitsCluster. PlanNode leaves it empty,
+	// because it grows with the cluster, and most clusters have no such frontend.
+	ClusterSourceCIDRs []netip.Prefix
+
 	node *model.Node // the node for which the plan was computed
 }
 

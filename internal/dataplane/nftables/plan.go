@@ -79,6 +79,13 @@ type Frontend struct {
 	Masquerade bool // connections get the node's own address as their source
 	// SourceRanges lists the client CIDRs that may connect. If it is empty, all clients may.
 	SourceRanges []netip.Prefix
+	// AdmitsCluster is true if NodePlan.ClusterSourceCIDRs may connect too.
+	AdmitsCluster bool
+}
+
+// SourceFilter returns the clients that may connect to the frontend.
+func (f Frontend) SourceFilter() model.SourceFilter {
+	return model.SourceFilter{Ranges: f.SourceRanges, AdmitsCluster: f.AdmitsCluster}
 }
 
 // ServicePlan describes how one node handles the traffic of one Service.
@@ -143,13 +150,15 @@ func (b *planBuilder) addFrontend(f model.Frontend) {
 			}
 		}
 
+		filter := b.svc.SourceFilter(f, b.node).ForScope(scope)
 		for _, addr := range addrs {
 			b.plan.Frontends = append(b.plan.Frontends, Frontend{
-				Key:          Key{Scope: scope, Addr: addr, Protocol: f.Protocol, Port: f.Addr.Port()},
-				Kind:         f.Kind,
-				PoolIndex:    len(b.frontendPools), // temporary; finishPlan sets the real index
-				Masquerade:   pool.Class.Verdict == model.Forward && b.needsMasquerade(f, scope),
-				SourceRanges: b.svc.AllowedSourceRanges(f, b.node),
+				Key:           Key{Scope: scope, Addr: addr, Protocol: f.Protocol, Port: f.Addr.Port()},
+				Kind:          f.Kind,
+				PoolIndex:     len(b.frontendPools), // temporary; finishPlan sets the real index
+				Masquerade:    pool.Class.Verdict == model.Forward && b.needsMasquerade(f, scope),
+				SourceRanges:  filter.Ranges,
+				AdmitsCluster: filter.AdmitsCluster,
 			})
 			b.frontendPools = append(b.frontendPools, pool.Key)
 		}

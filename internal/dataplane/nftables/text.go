@@ -142,7 +142,10 @@ func (f Frontend) formatAttributes() string {
 	if f.Masquerade {
 		s += ", masquerade"
 	}
-	if len(f.SourceRanges) > 0 {
+	switch {
+	case f.AdmitsCluster:
+		s += fmt.Sprintf(", from %v, nodes and pods only", f.SourceRanges)
+	case len(f.SourceRanges) > 0:
 		s += fmt.Sprintf(", from %v only", f.SourceRanges)
 	}
 	return s

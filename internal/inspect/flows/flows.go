@@ -74,6 +74,7 @@ type Flow struct {
 // Index finds the Service of a connection. It belongs to one snapshot and caches backend selections, so it is not safe
 // for concurrent use.
 type Index struct {
+	snapshot          *model.Snapshot
 	nodeLocalServices map[model.ServiceName]bool
 	frontends         map[frontendKey]frontend
 	podNames          map[netip.Addr]string
@@ -100,10 +101,11 @@ type backendChoiceKey struct {
 
 // backendChoice describes the backends that a new connection could get, and why the others are excluded.
 type backendChoice struct {
-	reason       string
-	backends     map[netip.AddrPort]bool
-	excluded     map[netip.AddrPort]model.ExclusionReason
-	sourceRanges []netip.Prefix // allowed client ranges; empty allows everyone
+	reason         string
+	backends       map[netip.AddrPort]bool
+	excluded       map[netip.AddrPort]model.ExclusionReason
+	clients        model.SourceFilter
+	clusterSources []netip.Prefix // the addresses of nodes and pods, if clients admits them
 }
 
 // NewIndex indexes the Services of a snapshot, or just the Service named by only if that is set. nodeLocal holds the
@@ -111,6 +113,7 @@ type backendChoice struct {
 func NewIndex(s *model.Snapshot, only model.ServiceName, nodeLocal map[model.ServiceName]bool,
 	pods map[netip.Addr]string) *Index {
 	x := &Index{
+		snapshot:          s,
 		nodeLocalServices: nodeLocal,
 		frontends:         map[frontendKey]frontend{},
 		podNames:          pods,
@@ -210,7 +213,7 @@ func (x *Index) explainBackend(f frontend, n *model.Node, scope model.Scope, ent
 	key := backendChoiceKey{f.service, f.Frontend, n.Name, scope}
 	c := x.backendChoices[key]
 	if c == nil {
-		c = chooseBackends(f, n, scope)
+		c = chooseBackends(x.snapshot, f, n, scope)
 		x.backendChoices[key] = c
 	}
 
@@ -221,8 +224,8 @@ func (x *Index) explainBackend(f frontend, n *model.Node, scope model.Scope, ent
 
 	why, excluded := c.excluded[entry.Backend]
 	switch {
-	case len(c.sourceRanges) > 0 && !model.PrefixesContain(c.sourceRanges, entry.Client.Addr()):
-		return state + " spec.loadBalancerSourceRanges now excludes the client"
+	case !c.clients.Admits(entry.Client.Addr(), c.clusterSources):
+		return state + " " + f.service.SourceRangesSetting() + " now excludes the client"
 	case c.backends[entry.Backend] && entry.UsesDSR && scope == model.Outside:
 		return c.reason + "; direct server return"
 	case c.backends[entry.Backend]:
@@ -234,12 +237,15 @@ func (x *Index) explainBackend(f frontend, n *model.Node, scope model.Scope, ent
 }
 
 // chooseBackends selects the backends for a new connection to a frontend on node n.
-func chooseBackends(f frontend, n *model.Node, scope model.Scope) *backendChoice {
+func chooseBackends(s *model.Snapshot, f frontend, n *model.Node, scope model.Scope) *backendChoice {
 	sel := model.Select(f.service, f.Frontend, n, scope)
 	c := &backendChoice{
-		backends:     map[netip.AddrPort]bool{},
-		excluded:     map[netip.AddrPort]model.ExclusionReason{},
-		sourceRanges: f.service.AllowedSourceRanges(f.Frontend, n),
+		backends: map[netip.AddrPort]bool{},
+		excluded: map[netip.AddrPort]model.ExclusionReason{},
+		clients:  f.service.SourceFilter(f.Frontend, n).ForScope(scope),
+	}
+	if c.clients.AdmitsCluster {
+		c.clusterSources = s.ClusterSourceCIDRs(n)
 	}
 
 	for _, b := range sel.Backends {

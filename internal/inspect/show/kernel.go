@@ -104,6 +104,7 @@ func ruleRows(p *nftables.Plan, readKernel func(nftables.Key) (nftables.Observed
 				AffinitySeconds: int(pool.Class.Affinity.Seconds()),
 				Masquerade:      f.Masquerade,
 				SourceRanges:    f.SourceRanges,
+				AdmitsCluster:   f.AdmitsCluster,
 				Endpoints:       append([]netip.AddrPort{}, pool.Endpoints...),
 			}
 			if readKernel != nil {

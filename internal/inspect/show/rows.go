@@ -154,6 +154,7 @@ type Rule struct {
 	AffinitySeconds   int              `json:"affinitySeconds,omitempty"`
 	Masquerade        bool             `json:"masquerade,omitempty"`
 	SourceRanges      []netip.Prefix   `json:"sources,omitempty"`
+	AdmitsCluster     bool             `json:"admitsCluster,omitempty"` // nodes and pods may connect besides the sources
 	Endpoints         []netip.AddrPort `json:"endpoints"`
 	KernelDifferences []string         `json:"kernel,omitempty"` // how the kernel's rules differ from this row
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -173,6 +174,44 @@ func checkAddressAllocation(c *checker) {
 		text, advice, _ := strings.Cut(warning, "; ")
 		c.addFinding(Differs, LoadBalancer, "annotations", AbbreviateList(servicesByWarning[warning])+": "+text, advice)
 	}
+}
+
+// checkSourceRanges reports the Services at which clients outside the source ranges lose access once minato is both the
+// Service proxy and the load balancer, because kube-proxy leaves some addresses open to them.
+func checkSourceRanges(c *checker) {
+	// The clients lose access with the later of the two switches.
+	component := Proxy
+	if slices.ContainsFunc(c.replaceableSpeakers(), func(d *appsv1.DaemonSet) bool { return !IsStopped(d) }) {
+		component = LoadBalancer
+	}
+	isMigrated := component == Proxy && slices.ContainsFunc(c.Agents(), c.AgentsServeProxy)
+	if c.LoadBalancers == nil || isMigrated {
+		return
+	}
+
+	var services []string
+	for svc := range c.LoadBalancers.Services() {
+		if closed := newlyClosedFrontends(svc); len(closed) > 0 {
+			services = append(services, svc.Name.String()+" ("+strings.Join(closed, ", ")+")")
+		}
+	}
+	c.addFindingFor(services, Differs, component, "source-ranges",
+		"with minato as Service proxy and load balancer, external clients outside the source ranges lose access to %s",
+		"add the clients that need these addresses, such as a load balancer in front of the NodePorts, to the ranges")
+}
+
+// newlyClosedFrontends names the addresses at which minato applies the source ranges of svc, and kube-proxy does not.
+func newlyClosedFrontends(svc *model.Service) (names []string) {
+	for _, f := range svc.Frontends {
+		name := f.Addr.Addr().String()
+		if f.Kind == model.NodePort {
+			name = "NodePort " + strconv.Itoa(int(f.Addr.Port()))
+		}
+		if svc.SourceFilter(f, nil).AdmitsCluster && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // checkLoadBalancers reports the load balancer implementations in the cluster, and pools that the agents would not

@@ -2,10 +2,12 @@ package preflight_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"minato/internal/migrate/preflight"
 	"minato/internal/migrate/preflight/preflighttest"
+	"minato/internal/model"
 	"minato/internal/source/kube"
 )
 
@@ -69,6 +71,44 @@ func TestTheCheckSaysWhenInstallingAllocatesAddresses(t *testing.T) {
 		if got := slices.ContainsFunc(check(t, kubeadmCluster(t)+more).Findings,
 			func(f preflight.Finding) bool { return f.Topic == "allocation" }); got != want {
 			t.Errorf("got %t with %s", got, more)
+		}
+	}
+}
+
+func TestTheCheckSaysWhoLosesAccessThroughSourceRanges(t *testing.T) {
+	const usual = "metallb-system"
+	service := func(name, annotations, spec string) string {
+		return "---\n{apiVersion: v1, kind: Service, metadata: {namespace: shop, name: " + name + ", annotations: {" +
+			annotations + "}}, spec: {type: LoadBalancer, clusterIP: 10.96.9.9, " + spec + "}, " +
+			"status: {loadBalancer: {ingress: [{ip: 192.0.2.7}]}}}\n"
+	}
+	const ranges = "loadBalancerSourceRanges: [198.51.100.0/24], "
+	metalLB := pool(usual) + speaker(usual, manifestLabels, "")
+	withNodePort := service("web", "", ranges+"ports: [{port: 80, nodePort: 30080}]")
+
+	for name, c := range map[string]struct {
+		more      string
+		component preflight.Component
+		want      string
+	}{
+		"a NodePort":     {metalLB + withNodePort, preflight.LoadBalancer, "shop/web (NodePort 30080)"},
+		"no MetalLB":     {pool(usual) + withNodePort, preflight.Proxy, "shop/web (NodePort 30080)"},
+		"no pools":       {more: withNodePort},
+		"only the field": {more: metalLB + service("web", "", ranges+"ports: [{port: 80}]")},
+		"no ranges":      {more: metalLB + service("web", "", "ports: [{port: 80, nodePort: 30080}]")},
+		"the annotation": {metalLB + service("old", model.SourceRangesAnnotation+": 198.51.100.0/24", "ports: [{port: 80}]"),
+			preflight.LoadBalancer, "shop/old (192.0.2.7)"},
+		"the other family": {metalLB + service("six", "", "loadBalancerSourceRanges: ['2001:db8::/32'], ports: [{port: 80}]"),
+			preflight.LoadBalancer, "shop/six (192.0.2.7)"},
+	} {
+		var got preflight.Finding
+		for _, f := range check(t, kubeadmCluster(t)+c.more).Findings {
+			if f.Topic == "source-ranges" {
+				got = f
+			}
+		}
+		if _, lost, _ := strings.Cut(got.Text, "lose access to "); lost != c.want || got.Component != c.component {
+			t.Errorf("%s: got %+v, want %q for %q", name, got, c.want, c.component)
 		}
 	}
 }

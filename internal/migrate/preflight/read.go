@@ -177,7 +177,8 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 	if len(c.replaceableSpeakers()) > 0 {
 		c.readConfigMap(ctx, client, c.PoolNamespace(), frrExtrasConfigMap)
 	}
-	if len(c.replaceableSpeakers()) > 0 || (c.AgentsServeLoadBalancers() && c.hasPools()) {
+	mayServePools := c.hasPools() && (len(c.Agents()) == 0 || c.AgentsServeLoadBalancers())
+	if len(c.replaceableSpeakers()) > 0 || mayServePools {
 		snapshot, err := c.ReadLoadBalancers(ctx, client)
 		if c.readSucceeded("MetalLB's configuration", err) {
 			c.LoadBalancers = snapshot

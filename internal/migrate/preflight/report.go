@@ -104,8 +104,8 @@ func Check(cluster *Cluster) Report {
 
 	checks := []func(*checker){
 		checkKubeProxy, checkOtherProxies, checkCilium, checkNodes, checkDNS, checkCorefile, checkLoadBalancers,
-		checkAddressAllocation, checkMetalLBSwitch, checkIngress, checkTakeOvers, checkPolicies, checkKubeadm, checkMinato,
-		checkKubeProxyAlert, checkCoreDNSCharts, checkDistribution, checkComponents,
+		checkAddressAllocation, checkMetalLBSwitch, checkSourceRanges, checkIngress, checkTakeOvers, checkPolicies,
+		checkKubeadm, checkMinato, checkKubeProxyAlert, checkCoreDNSCharts, checkDistribution, checkComponents,
 	}
 	for _, check := range checks {
 		check(&c)

@@ -344,23 +344,12 @@ func (c takeOverChecker) admitsAllMinatoClients(s *corev1.Service) bool {
 	}
 
 	// A Service without source ranges admits every client.
-	nginxRanges := convertWithSourceRanges(s).SourceRanges
+	nginxRanges := source.ConvertService(s).SourceRanges
 	if len(nginxRanges) == 0 {
 		return true
 	}
-	proxyRanges := convertWithSourceRanges(c.minatoService).SourceRanges
+	proxyRanges := source.ConvertService(c.minatoService).SourceRanges
 	return len(proxyRanges) > 0 && model.PrefixesCover(nginxRanges, proxyRanges)
-}
-
-// convertWithSourceRanges converts a Service to the model. If loadBalancerSourceRanges is empty, it takes the ranges
-// from the older annotation.
-func convertWithSourceRanges(s *corev1.Service) *model.Service {
-	annotation := s.Annotations[corev1.AnnotationLoadBalancerSourceRangesKey]
-	if annotation != "" && len(s.Spec.LoadBalancerSourceRanges) == 0 {
-		s = s.DeepCopy()
-		s.Spec.LoadBalancerSourceRanges = strings.Split(annotation, ",")
-	}
-	return &source.ConvertService(s).Service
 }
 
 // isInternalLoadBalancer reports whether a Service's annotations request a cloud load balancer that is not reachable

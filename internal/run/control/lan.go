@@ -158,7 +158,7 @@ func (v dialState) chooseAddr(svc *model.Service, p model.Port, node string) (no
 
 	nodes := v.nodePortNodes(svc, p, node)
 	frontend, addr := externalFrontend(svc, p, frontends, slices.Values(nodes))
-	allowedRanges := svc.AllowedSourceRanges(frontend, nil)
+	allowedRanges := svc.SourceFilter(frontend, nil).Ranges
 	isAllowed := func(a netip.Addr) bool { return model.PrefixesContain(allowedRanges, a) }
 
 	switch {

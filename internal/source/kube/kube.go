@@ -115,6 +115,7 @@ func (w *watcher) run(ctx context.Context, b *source.Builder, opts WatchOptions)
 	var inputs []source.Input
 	b.Update(func(batch *source.Batch) {
 		inputs = source.Inputs(components, batch.Restrictions, batch.LoadBalancing)
+		batch.AwaitsLoadBalancing = opts.WatchLoadBalancing
 		if opts.WatchGateways {
 			batch.GatewayAPI.RequireInitialList()
 		}

@@ -190,7 +190,7 @@ func isServiceUpToDate(have *model.Service, g *model.Gateway) bool {
 		Annotations: maps.Clone(have.GatewayAnnotations),
 	}}
 	svc.Spec.ClusterIPs = model.Strings(have.ClusterIPs)
-	svc.Spec.LoadBalancerSourceRanges = model.Strings(have.SourceRanges)
+	svc.Spec.LoadBalancerSourceRanges = model.Strings(have.SpecSourceRanges())
 	applyGatewayToService(svc, g, g.Ports)
 	want := source.ConvertService(svc)
 
@@ -203,7 +203,7 @@ func isServiceUpToDate(have *model.Service, g *model.Gateway) bool {
 		have.ExternalTrafficPolicy == want.ExternalTrafficPolicy &&
 		maps.Equal(have.LoadBalancer.Labels, svc.Labels) &&
 		maps.Equal(have.GatewayAnnotations, svc.Annotations) &&
-		slices.Equal(have.SourceRanges, want.SourceRanges) &&
+		slices.Equal(have.SpecSourceRanges(), want.SpecSourceRanges()) &&
 		slices.EqualFunc(have.Ports, want.Ports, samePort)
 }
 
@@ -404,13 +404,10 @@ func convertToClusterIP(svc *corev1.Service) {
 }
 
 // denyFamiliesWithoutRange adds 0.0.0.0/32 or ::/128, which match no client, if the Service has that IP family but no
-// source range for it. Otherwise the family would be open to everyone.
+// source range for it. Otherwise kube-proxy would leave the family open to everyone.
 func denyFamiliesWithoutRange(ranges []netip.Prefix, clusterIPs []string) []netip.Prefix {
 	for _, ip := range clusterIPs {
-		matchesNoClient := netip.PrefixFrom(netip.IPv4Unspecified(), 32)
-		if strings.Contains(ip, ":") {
-			matchesNoClient = netip.PrefixFrom(netip.IPv6Unspecified(), 128)
-		}
+		matchesNoClient := model.NoClientRange(strings.Contains(ip, ":"))
 		if !slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Addr().Is6() == matchesNoClient.Addr().Is6() }) {
 			ranges = append(slices.Clip(ranges), matchesNoClient)
 		}

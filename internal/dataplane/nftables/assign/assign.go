@@ -304,6 +304,7 @@ func (a *assignment) updateFrontends() {
 	for frontend, pool := range a.plannedFrontends() {
 		class := pool.class
 		class.HasSourceRanges = len(frontend.SourceRanges) > 0
+		class.AdmitsCluster = frontend.AdmitsCluster
 		a.updateFrontend(frontend.Key, Frontend{PoolID: pool.id, Class: class, poolLabel: pool.label})
 		a.setMasquerade(frontend.Key, frontend.Masquerade)
 	}
@@ -363,6 +364,7 @@ func (a *assignment) removeUnplanned(key nftables.PoolKey, poolID uint32) {
 			frontend := a.oldState.frontends[frontendKey]
 			class := a.pools[i].class
 			class.HasSourceRanges = frontend.Class.HasSourceRanges
+			class.AdmitsCluster = frontend.Class.AdmitsCluster
 			frontend.Class = class
 			a.updateFrontend(frontendKey, frontend)
 		}

@@ -78,7 +78,7 @@ func (c *Change) deletePoolElements(poolID uint32, p *pool) {
 	}
 }
 
-// FailClosed enforces loadBalancerSourceRanges for a Service that cannot be programmed. Its old frontends may admit
+// FailClosed enforces the source ranges of a Service that cannot be programmed. Its old frontends may admit
 // clients that the new ranges exclude, so the returned change drops all new connections to them. exposed lists these
 // frontends, even if an earlier call has already closed them.
 func FailClosed(previous *State, plan Plan) (change Change, exposed []nftables.Key) {
@@ -104,7 +104,11 @@ func FailClosed(previous *State, plan Plan) (change Change, exposed []nftables.K
 			continue
 		}
 		// The old source ranges are safe if they admit no client that the new ones exclude.
-		if current.Class.HasSourceRanges && model.PrefixesCover(allowed, slices.Collect(maps.Keys(pool.sourceRanges))) {
+		programmed := model.SourceFilter{AdmitsCluster: current.Class.AdmitsCluster}
+		if current.Class.HasSourceRanges {
+			programmed.Ranges = slices.Collect(maps.Keys(pool.sourceRanges))
+		}
+		if (model.SourceFilter{Ranges: allowed, AdmitsCluster: planned.AdmitsCluster}).Covers(programmed) {
 			continue
 		}
 

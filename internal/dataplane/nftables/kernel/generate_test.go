@@ -93,6 +93,10 @@ func genService(t *rapid.T, name model.ServiceName, id int) *model.Service {
 	for _, r := range rapid.SliceOfNDistinct(rapid.SampledFrom(genRanges), 0, 4, rapid.ID).Draw(t, "source ranges") {
 		s.SourceRanges = append(s.SourceRanges, netip.MustParsePrefix(r))
 	}
+	if len(s.SourceRanges) > 0 {
+		s.SourceRangesFromAnnotation = rapid.Bool().Draw(t, "annotation")
+		s.GuardsAllFrontends = rapid.Bool().Draw(t, "minato is the load balancer")
+	}
 	s.Slices = []*model.BackendSlice{genSlice(t)}
 	return s
 }

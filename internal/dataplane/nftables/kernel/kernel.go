@@ -104,6 +104,7 @@ type Applier struct {
 	dirtyServices        serviceSet // Services that the next Program must plan, even if they did not change
 	awaitingReap         serviceSet // Services with elements that Reap must delete
 	failedClosedServices serviceSet // Services that failed, and drop new connections to enforce source ranges
+	needsClusterSources  bool       // some Service has needed NodePlan.ClusterSourceCIDRs, which stays filled from then on
 
 	// resyncedServiceVersions holds the version of each rejected Service that has already triggered a resync. If the
 	// kernel rejects the same version again, another resync would not help.

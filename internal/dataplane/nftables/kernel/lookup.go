@@ -20,6 +20,7 @@ type LookupResult struct {
 	NoBackendFraction uint8            // how many of every 256 connections fail for lack of a backend
 	Masquerade        bool
 	SourceRanges      []netip.Prefix // client CIDRs that may connect; if empty, all clients may
+	AdmitsCluster     bool           // nodes and pods may connect too
 	PoolID            uint32
 	// ConnectionCounts are the pool's counters. Only LookupInKernel fills them in.
 	ConnectionCounts
@@ -74,6 +75,7 @@ func (t *table) lookupCommitted(k nftables.Key) (LookupResult, bool) {
 	result.Masquerade = t.state.Masquerades(k)
 	if frontend.Class.HasSourceRanges {
 		result.SourceRanges = t.state.SourceRanges(frontend.PoolID)
+		result.AdmitsCluster = frontend.Class.AdmitsCluster
 	}
 
 	// After a pool has shrunk, its surplus slots may still exist. Return only as many as the frontend picks from.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -79,8 +80,14 @@ func (a *Applier) programServices(
 	if a.lastSnapshot == nil {
 		stats.isFullSync = true
 	}
-	for _, change := range model.Diff(a.lastSnapshot, next).Services {
+	changes := model.Diff(a.lastSnapshot, next)
+	clusterSourcesChanged := a.needsClusterSources && changes.NodeAddrsChanged()
+	for _, change := range changes.Services {
 		a.dirtyServices[change.Name] = true
+		if change.New != nil && change.New.GuardsAllFrontends && !a.needsClusterSources {
+			a.needsClusterSources = true
+			clusterSourcesChanged = true
+		}
 		if !stats.isFullSync {
 			triggers := a.metrics.recordServiceChange(change)
 			stats.triggers = append(stats.triggers, triggers...)
@@ -88,7 +95,7 @@ func (a *Applier) programServices(
 	}
 	a.lastSnapshot = next
 
-	if err := a.programNode(next); err != nil {
+	if err := a.programNode(next, clusterSourcesChanged); err != nil {
 		a.needsResync = true
 		return nil, err
 	}
@@ -135,20 +142,27 @@ func (a *Applier) enableServiceCIDRs() error {
 	return nil
 }
 
-// programNode writes the node's own addresses if they have changed. In that case it also marks all Services as dirty.
-func (a *Applier) programNode(next *model.Snapshot) error {
-	if a.nodePlan != nil && a.nodePlan.MatchesNode(next.Node) {
+// programNode writes the node's own addresses, and those of the cluster, if they have changed. If the node has changed,
+// it also marks all Services as dirty.
+func (a *Applier) programNode(next *model.Snapshot, clusterSourcesChanged bool) error {
+	nodeChanged := a.nodePlan == nil || !a.nodePlan.MatchesNode(next.Node)
+	if !nodeChanged && !clusterSourcesChanged {
 		return nil
 	}
 	if next.Node.KubeProxy != nil && !a.cfg.NodePortsOnAllAddrs {
 		return errors.New("program nftables: the tables have no rules for NodePorts at all addresses")
 	}
 
-	for svc := range next.Services() {
-		a.dirtyServices[svc.Name] = true
+	if nodeChanged {
+		for svc := range next.Services() {
+			a.dirtyServices[svc.Name] = true
+		}
 	}
 
 	node := nftables.PlanNode(next.Node)
+	if a.needsClusterSources {
+		node.ClusterSourceCIDRs = next.ClusterSourceCIDRs(next.Node)
+	}
 	for _, t := range a.tables {
 		if err := t.writeNodeSets(node, a.cfg.ServiceCIDRs); err != nil {
 			return err
@@ -271,11 +285,17 @@ func (a *Applier) deleteStaleFlows(next *model.Snapshot) {
 		return ok
 	}
 
+	var clusterSources []netip.Prefix
+	if a.nodePlan != nil {
+		clusterSources = slices.Concat(a.nodePlan.InsideCIDRs, a.nodePlan.ClusterSourceCIDRs)
+	}
+
 	a.flowCleaner.Clean(conntrack.ProgrammedState{
-		Snapshot:     next,
-		Excluded:     a.excludedServices,
-		Unprogrammed: a.dirtyServices,
-		FailedClosed: a.failedClosedServices,
-		HasFrontend:  hasFrontend,
+		ClusterSources: clusterSources,
+		Snapshot:       next,
+		Excluded:       a.excludedServices,
+		Unprogrammed:   a.dirtyServices,
+		FailedClosed:   a.failedClosedServices,
+		HasFrontend:    hasFrontend,
 	})
 }

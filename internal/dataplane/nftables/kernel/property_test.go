@@ -57,8 +57,7 @@ func frontends(s *model.Snapshot) map[nftables.Key]outcome {
 	return out
 }
 
-// shutOut reports whether a load balancer address has source ranges of its family, and none of them contains the
-// client.
+// shutOut reports whether the source ranges of a Service exclude the client at a frontend.
 func shutOut(svc *model.Service, f model.Frontend, client netip.Addr) bool {
 	limited := false
 	for _, p := range svc.SourceRanges {
@@ -67,7 +66,10 @@ func shutOut(svc *model.Service, f model.Frontend, client netip.Addr) bool {
 		}
 		limited = limited || p.Addr().Is6() == client.Is6()
 	}
-	return limited && f.Kind == model.LoadBalancer
+	if limited && f.Kind == model.LoadBalancer && !svc.SourceRangesFromAnnotation {
+		return true
+	}
+	return svc.GuardsAllFrontends && f.Kind != model.ClusterIP && !node1().IsLocal(client)
 }
 
 func selected(svc *model.Service, f model.Frontend, n *model.Node, scope model.Scope) outcome {

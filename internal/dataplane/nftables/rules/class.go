@@ -19,6 +19,7 @@ type Class struct {
 	SlotCount         uint32 // number of endpoint slots to pick from; 0 if connections are not forwarded
 	AffinitySeconds   uint32 // session affinity timeout; 0 disables affinity
 	HasSourceRanges   bool   // only clients in the pool's source ranges may connect
+	AdmitsCluster     bool   // nodes and pods may connect too; set only with HasSourceRanges
 	NoBackendFraction uint8  // how many of every 256 connections fail because their backend is missing
 }
 
@@ -29,11 +30,12 @@ var (
 	DropClass   = Class{AffinitySeconds: 1}
 )
 
-// The second word of an encoded Class holds AffinitySeconds in the low bits, then one byte for NoBackendFraction, and
-// HasSourceRanges in the top bit.
+// The second word of an encoded Class holds AffinitySeconds in the low bits, then one bit for AdmitsCluster, one byte
+// for NoBackendFraction, and HasSourceRanges in the top bit.
 const (
-	unservedShift   = 23
-	sourceRangesBit = 1 << 31
+	admitsClusterBit = 1 << 22
+	unservedShift    = 23
+	sourceRangesBit  = 1 << 31
 )
 
 // appendEncoded appends the two words that encode the class.
@@ -41,6 +43,9 @@ func (c Class) appendEncoded(b []byte) []byte {
 	packed := c.AffinitySeconds | uint32(c.NoBackendFraction)<<unservedShift
 	if c.HasSourceRanges {
 		packed |= sourceRangesBit
+	}
+	if c.AdmitsCluster {
+		packed |= admitsClusterBit
 	}
 
 	b = appendUint32(b, c.SlotCount)
@@ -53,14 +58,14 @@ func (r *fieldReader) readClass() Class {
 	packed := r.readUint32()
 	return Class{
 		SlotCount:         slots,
-		AffinitySeconds:   packed % (1 << unservedShift),
+		AffinitySeconds:   packed % admitsClusterBit,
 		HasSourceRanges:   packed&sourceRangesBit != 0,
+		AdmitsCluster:     packed&admitsClusterBit != 0,
 		NoBackendFraction: uint8(packed >> unservedShift),
 	}
 }
 
-// WithoutSourceRanges returns the class with HasSourceRanges cleared. Its chain handles the clients that pass the
-// source range check.
+// WithoutSourceRanges returns the class whose chain handles the clients that pass the source range check.
 func (c Class) WithoutSourceRanges() Class {
 	return Class{SlotCount: c.SlotCount, AffinitySeconds: c.AffinitySeconds, NoBackendFraction: c.NoBackendFraction}
 }
@@ -102,7 +107,10 @@ func (c Class) ToPlan() nftables.Class {
 }
 
 func (c Class) String() string {
-	if c.HasSourceRanges {
+	switch {
+	case c.AdmitsCluster:
+		return c.ToPlan().String() + ", of nodes, pods and clients in range"
+	case c.HasSourceRanges:
 		return c.ToPlan().String() + ", of clients in range"
 	}
 	return c.ToPlan().String()
@@ -117,6 +125,8 @@ const randomEndpointRuleComment = "random endpoint"
 // ChainName returns the name of the class's chain.
 func (c Class) ChainName() string {
 	switch {
+	case c.AdmitsCluster:
+		return c.WithoutSourceRanges().ChainName() + "-cluster-or-in-range"
 	case c.HasSourceRanges:
 		return c.WithoutSourceRanges().ChainName() + "-in-range"
 	case c == RejectClass:
@@ -173,12 +183,17 @@ func (t Table) ClassRules(c Class) []nfnl.Rule {
 
 	// A class with source ranges only checks the client, and then goes to the chain of its base class.
 	if c.HasSourceRanges {
+		admit := countedVerdict(nfnl.Goto, c.WithoutSourceRanges().ChainName())
+		if c.AdmitsCluster {
+			add("node or pod", exprs(t.loadAddr(t.saddrOffset, 0), nfnl.Lookup(ClusterSourceSet, nfnl.R(0))), admit)
+		}
+
 		loadClient, clientKey, _ := t.loadClientAddr()
 		matchClient := exprs(loadClient, nfnl.Lookup(SourceRangeSet, clientKey))
-		lookupPool := t.lookupPool(t.loadFrontendKey()) // source ranges do not apply to NodePorts
-
-		add("client in range", lookupPool, matchClient, countedVerdict(nfnl.Goto, c.WithoutSourceRanges().ChainName()))
-		add("client not in range", lookupPool, t.countForPool(model.Drop), countedVerdict(nfnl.Drop, ""))
+		for _, loadKey := range t.frontendKeyLoaders() {
+			add("client in range", t.lookupPool(loadKey), matchClient, admit)
+			add("client not in range", t.lookupPool(loadKey), t.countForPool(model.Drop), countedVerdict(nfnl.Drop, ""))
+		}
 		add("look-up failed", countedVerdict(nfnl.Drop, ""))
 		return rules
 	}

@@ -17,9 +17,9 @@ var ServiceSets = []SetName{
 	HairpinSet, ClusterIPSet, LoadBalancerIPSet, PassthroughIPSet, PoolCounterSet,
 }
 
-// NodeSets lists the sets whose elements depend only on the node.
+// NodeSets lists the sets whose elements come from the nftables.NodePlan.
 var NodeSets = []SetName{SourceScopeMap, InterfaceScopeMap, CombinedScopeMap, ServiceCIDRSet,
-	NodeAddrMap, NodePortAddrSet}
+	NodeAddrMap, NodePortAddrSet, ClusterSourceSet}
 
 // MaxSlots is the largest number of slots that a pool can have.
 const MaxSlots = 1 << 20
@@ -40,7 +40,7 @@ const (
 	PoolSlotMap        = "slot"    // pool ID . random slot number -> 0 . endpoint ID
 	EndpointAddrMap    = "ep"      // endpoint ID -> address . port
 	SessionAffinityMap = "aff"     // pool ID . client address -> 0 . endpoint ID; filled by the rules
-	SourceRangeSet     = "allow"   // pool ID . allowed client CIDR, from spec.loadBalancerSourceRanges
+	SourceRangeSet     = "allow"   // pool ID . allowed client CIDR, from the Service's source ranges
 	MasqueradeSet      = "masq"    // the frontends whose connections are masqueraded
 	HairpinSet         = "hairpin" // each local endpoint's IP twice, to match a pod that connects to itself
 	ClusterIPSet       = "vip"     // ClusterIPs; ports without a frontend refuse connections
@@ -48,7 +48,8 @@ const (
 	PassthroughIPSet   = "pass"    // ClusterIPs that another process serves
 	PoolCounterSet     = "count"   // pool ID . verdict; each element counts connections
 
-	NodePortAddrSet = "nodeports" // address ranges in which the node's addresses accept NodePort traffic
+	NodePortAddrSet  = "nodeports" // address ranges in which the node's addresses accept NodePort traffic
+	ClusterSourceSet = "cluster"   // address ranges of all nodes and pods; empty until a class with AdmitsCluster needs it
 )
 
 // The keys of NodeAddrMap.
@@ -124,6 +125,7 @@ func (t Table) setDefinitions() []nfnl.Set {
 		},
 		{Name: CombinedScopeMap, Flags: nfnl.Map, KeyType: pair, KeyLen: 8, DataType: pair, DataLen: 8},
 		{Name: NodePortAddrSet, Flags: nfnl.Interval, KeyType: f.addrType, KeyLen: f.addrLen},
+		{Name: ClusterSourceSet, Flags: nfnl.Interval, KeyType: f.addrType, KeyLen: f.addrLen},
 		{Name: NodeAddrMap, Flags: nfnl.Map, KeyType: mark, KeyLen: 4, DataType: f.addrType, DataLen: f.addrLen},
 		{Name: ServiceCIDRSet, Flags: nfnl.Interval, KeyType: f.addrType, KeyLen: f.addrLen},
 		{

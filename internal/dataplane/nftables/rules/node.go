@@ -27,6 +27,7 @@ func (f *Family) NodeElements(plan nftables.NodePlan, serviceCIDRs []netip.Prefi
 		CombinedScopeMap:  {{CatchAll: true, Data: inside}, {Key: outside, Data: outside}},
 		ServiceCIDRSet:    f.intervalElements(serviceCIDRs, nil),
 		NodePortAddrSet:   f.intervalElements(plan.NodePortCIDRs, nil),
+		ClusterSourceSet:  f.intervalElements(plan.ClusterSourceCIDRs, nil),
 	}
 }
 

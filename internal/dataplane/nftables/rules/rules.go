@@ -318,6 +318,7 @@ func (t Table) AddSampleClasses(b *nfnl.Batch) {
 		{SlotCount: 1},
 		{SlotCount: 1, AffinitySeconds: 1},
 		{SlotCount: 1, HasSourceRanges: true},
+		{SlotCount: 1, HasSourceRanges: true, AdmitsCluster: true},
 		{SlotCount: 1, NoBackendFraction: 1},
 	}
 	for _, class := range samples {

@@ -144,16 +144,16 @@ func (c client) passesProxySourceRanges(r *explain.Result, class string) bool {
 
 	from := c.ownAddr(r.Addr.Addr().Is6())
 	if !from.IsValid() && c.Kind == explain.FromLAN {
-		r.Notef("spec.loadBalancerSourceRanges of Service %s lets only %s in: --from ADDRESS says whether somebody is",
-			svc.Name, explain.Join(svc.SourceRanges))
+		r.Notef("%s of Service %s lets only %s in: --from ADDRESS says whether somebody is",
+			svc.SourceRangesSetting(), svc.Name, explain.Join(svc.SourceRanges))
 	}
 	if !from.IsValid() || c.cluster.Snapshot.ProxyServiceAdmits(svc.Name, from) {
 		return true
 	}
 
 	r.Refuse(model.SourceDenied,
-		"the Ingress proxy closes the connection: spec.loadBalancerSourceRanges of Service %s lets only %s "+
-			"in, and %s is not in there", svc.Name, explain.Join(svc.SourceRanges), from)
-	r.Advise("add %s to spec.loadBalancerSourceRanges", netip.PrefixFrom(from, from.BitLen()))
+		"the Ingress proxy closes the connection: %s of Service %s lets only %s in, and %s is not in there",
+		svc.SourceRangesSetting(), svc.Name, explain.Join(svc.SourceRanges), from)
+	r.Advise("add %s to %s", netip.PrefixFrom(from, from.BitLen()), svc.SourceRangesSetting())
 	return false
 }

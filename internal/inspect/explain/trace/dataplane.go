@@ -70,7 +70,7 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 
 	t.result.Node = node.Name
 	t.result.Scope = scope.String()
-	if !t.passesSourceRanges(svc, frontend) {
+	if !t.passesSourceRanges(svc, frontend, node) {
 		return
 	}
 
@@ -91,10 +91,9 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 	t.reachedProxyService = svc
 	masqueraded := slices.ContainsFunc(t.result.Backends,
 		func(c explain.Backend) bool { return c.SourceReason != explain.SourceUnchanged })
-	// At a load balancer address, the kernel enforces loadBalancerSourceRanges. At other addresses the proxy does, but
-	// only if it sees the client's own IP.
+	// Where the kernel does not enforce the source ranges, the proxy does, but only if it sees the client's own IP.
 	reachesProxyWithOwnIP := !masqueraded && t.result.Verdict == explain.Delivered
-	proxyChecksSource := frontend.Kind != model.LoadBalancer && reachesProxyWithOwnIP
+	proxyChecksSource := len(svc.SourceFilter(frontend, node).Ranges) == 0 && reachesProxyWithOwnIP
 	if proxyChecksSource && !t.from.passesProxySourceRanges(t.result, t.reachedIngressClass()) {
 		return
 	}
@@ -200,30 +199,38 @@ func (t *trace) translatingNode(svc *model.Service, f model.Frontend) *model.Nod
 	return t.arrivalNode(svc, f)
 }
 
-// passesSourceRanges applies loadBalancerSourceRanges, and drops the connection if they exclude the client. The ranges
-// protect only the load balancer address. There they apply to all clients, even those inside the cluster.
-func (t *trace) passesSourceRanges(svc *model.Service, f model.Frontend) bool {
-	ranges := svc.AllowedSourceRanges(f, nil)
-	if len(ranges) == 0 {
+// passesSourceRanges drops the connection if the Service's source ranges exclude the client at frontend f of node n.
+func (t *trace) passesSourceRanges(svc *model.Service, f model.Frontend, n *model.Node) bool {
+	filter := svc.SourceFilter(f, n)
+	isNodeOrPod := t.from.Kind == explain.FromNode || t.from.Kind == explain.FromPod
+	if len(filter.Ranges) == 0 || (filter.AdmitsCluster && isNodeOrPod) {
 		return true
 	}
 
-	from := t.from.ownAddr(f.Addr.Addr().Is6())
-	if !from.IsValid() {
-		t.result.Notef("spec.loadBalancerSourceRanges lets only %s in: --from ADDRESS says whether somebody is",
-			explain.Join(ranges))
+	setting := svc.SourceRangesSetting()
+	ranges := svc.SourceFilter(f, nil).Ranges // without the Service's own address, which the user has not written
+	ipv6 := f.Addr.Addr().Is6()
+	admitsNoClient := ranges[0] == model.NoClientRange(ipv6) && len(ranges) == 1
+	from := t.from.ownAddr(ipv6)
+	switch {
+	case from.IsValid() && filter.Admits(from, t.Snapshot.ClusterSourceCIDRs(n)):
 		return true
+	case admitsNoClient:
+		t.result.Drop(model.SourceDenied, "%s of Service %s lists no client in the IP family of %s", setting, svc.Name,
+			t.result.Addr.Addr())
+	case !from.IsValid():
+		t.result.Notef("%s lets only %s in: --from ADDRESS says whether somebody is", setting, explain.Join(ranges))
+		return true
+	default:
+		t.result.Drop(model.SourceDenied, "%s of Service %s lets only %s in, and %s is not in there", setting, svc.Name,
+			explain.Join(ranges), from)
 	}
 
-	if model.PrefixesContain(ranges, from) {
-		return true
+	if from.IsValid() {
+		t.result.Advise("add %s to %s", netip.PrefixFrom(from, from.BitLen()), setting)
+	} else {
+		t.result.Advise("add a range of that family to %s", setting)
 	}
-
-	t.result.Drop(model.SourceDenied,
-		"spec.loadBalancerSourceRanges of Service %s lets only %s in, and %s is not in there",
-		svc.Name,
-		explain.Join(ranges), from)
-	t.result.Advise("add %s to spec.loadBalancerSourceRanges", netip.PrefixFrom(from, from.BitLen()))
 	if svc.GatewayUID != "" {
 		t.result.Advise("if its Gateway has the annotation load-balancer-source-ranges, add it there instead")
 	}
