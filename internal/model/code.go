@@ -68,6 +68,7 @@ const (
 	CertificateUnused   Code = "CertificateUnused"
 	HostTaken           Code = "HostTaken"
 	PathTaken           Code = "PathTaken"
+	PathHidden          Code = "PathHidden"
 	CanaryUnused        Code = "CanaryUnused"
 	BackendMissing      Code = "BackendMissing"
 	BackendPortMissing  Code = "BackendPortMissing"

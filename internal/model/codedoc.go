@@ -99,6 +99,7 @@ func CodeTable() []CodeGroup {
 			{CertificateUnused, 0, "clients get a different certificate from the configured one"},
 			{HostTaken, 0, "two namespaces or Ingresses claim the same host"},
 			{PathTaken, 0, "a conflicting rule gets the traffic instead"},
+			{PathHidden, 0, "a regular expression takes the requests of a protected path"},
 			{CanaryUnused, 0, "a canary gets no requests"},
 			{BackendMissing, UnreadServices, "the Service of a backend does not exist"},
 			{BackendPortMissing, 0, "the Service of a backend does not have the port"},

@@ -189,13 +189,6 @@ func TestNoSpellingOfAPathGetsPastALimitOrAClosedRule(t *testing.T) {
 	begins(t, "a closed rule", s.statuses("/closed /closed;x /closed%2Fy"), "500 500 500")
 }
 
-func TestAPathWhoseInterpretationsHaveDifferentLimitsIsRejected(t *testing.T) {
-	s := startRoutes(t, ruleWith("/login", protectedBy("rate"))+ruleWith("/same", protectedBy("loose"))+
-		ruleWith("/", protectedBy("loose")), configMap("rate", twoRequests), configMap("loose", "limit-rps: '100'"),
-		serviceAt("app", saying(t, "app")))
-	begins(t, "the statuses", s.statuses("/login;x /login/a;x /same;x"), "400 200 200")
-}
-
 func TestTheClientIPOfProtectionFollowsTheTrustedProxies(t *testing.T) {
 	s, target := startSite(t, nil), freeTarget(t)
 	documents := gatewayAt("g", 80, target, plainListener) + serviceAt("app", saying(t, "app")) +

@@ -38,11 +38,10 @@ func TestProtectionCoversItsHostsAndPathsOnly(t *testing.T) {
 	}
 }
 
-// TestOneHostAndPathWithAndWithoutProtection: the older Ingress has the path. Where both are of one age, as those of
-// one file are, the path is closed.
+// The path is closed whichever Ingress is older.
 func TestOneHostAndPathWithAndWithoutProtection(t *testing.T) {
 	for _, c := range []struct{ open, closed, want string }{
-		{"a", "b", "web"}, {"b", "a", "503"}, {"a-open", "a-protected", "503"}, {"a-z", "a-a", "503"},
+		{"a", "b", "503"}, {"b", "a", "503"}, {"a-open", "a-protected", "503"}, {"a-z", "a-a", "503"},
 	} {
 		open := newIngress(t, c.open, "x.example.com Prefix / web")
 		closed := protected(newIngress(t, c.closed, "x.example.com Prefix / web"), false)

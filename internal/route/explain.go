@@ -15,6 +15,7 @@ import (
 type Explanation struct {
 	Host              string          // host of the Ingress rules that matched; empty for no match or no host
 	Rule              *table.Rule     // nil if no rule matches
+	Guards            []*table.Rule   // other rules whose checks the request must pass
 	EffectiveRule     *table.Rule     // Rule with the weights that currently apply; see Plan.EffectiveRule
 	Pool              *Pool           // nil if there is no Rule, or if it does not forward requests
 	TLS               *table.TLSEntry // the TLS entry for the request's host; if nil, the default certificate is used
@@ -71,6 +72,7 @@ func (p *Plan) Explain(host, path string, https bool) Explanation {
 	}
 
 	e.Rule = result.Rule
+	e.Guards = result.Guards
 	for _, rule := range matchedHost.AllRules() {
 		if rule != ruleBeforeSnippets(e.Rule) {
 			reason := explainUnusedRule(rule, e.Rule, parsed.Normalized)

@@ -15,6 +15,7 @@ import (
 // GatewayExplanation describes where a listener routes a request or a connection, and why other rules do not apply.
 type GatewayExplanation struct {
 	Rule       *GatewayRule   // nil if no rule applies; Failure then explains why
+	Guards     []*table.Rule  // other rules whose checks the request must pass
 	Failure    string         // why no backend receives the traffic
 	Status     int            // the HTTP status of the error response, if Rule is nil
 	Location   string         // the target of a redirect
@@ -134,7 +135,9 @@ func (e *GatewayExplanation) explainRequest(
 		return
 	}
 
-	matched := port.Lookup(table.Request{SNI: host, Host: host, Path: path}, vars).Rule
+	result := port.Lookup(table.Request{SNI: host, Host: host, Path: path}, vars)
+	matched := result.Rule
+	e.Guards = result.Guards
 	i := slices.IndexFunc(rules, func(r GatewayRule) bool { return r.Rule == matched })
 	switch {
 	case i >= 0:

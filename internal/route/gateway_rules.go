@@ -49,6 +49,18 @@ func (p *Plan) listenerRules(gw *model.Gateway, listener *model.Listener) []Gate
 		return p.l4Rules(listener)
 	}
 
+	var rules []GatewayRule
+	for _, host := range p.listenerHosts(gw, listener) {
+		for _, rule := range slices.Concat(host.TLSStreamRules, host.Rules.All()) {
+			route := p.snapshot.GatewayAPI.Route(rule.Source)
+			rules = append(rules, GatewayRule{Rule: rule, Host: host.Name, Spec: &route.Rules[rule.Index]})
+		}
+	}
+	return rules
+}
+
+// listenerHosts returns the compiled hosts of a listener, the most specific first.
+func (p *Plan) listenerHosts(gw *model.Gateway, listener *model.Listener) []*table.Host {
 	port := p.GatewayPort(gw.Ref.ObjectName, listener.Port)
 	if port == nil {
 		return nil
@@ -58,15 +70,25 @@ func (p *Plan) listenerRules(gw *model.Gateway, listener *model.Listener) []Gate
 		return nil
 	}
 
-	var rules []GatewayRule
 	mostSpecificFirst := func(a, b *table.Host) int { return CompareHostnames(a.Name, b.Name) }
-	for _, host := range slices.SortedFunc(compiled.Hosts.All(), mostSpecificFirst) {
-		for _, rule := range slices.Concat(host.TLSStreamRules, host.Rules.All()) {
-			route := p.snapshot.GatewayAPI.Route(rule.Source)
-			rules = append(rules, GatewayRule{Rule: rule, Host: host.Name, Spec: &route.Rules[rule.Index]})
+	return slices.SortedFunc(compiled.Hosts.All(), mostSpecificFirst)
+}
+
+// HiddenRouteRules iterates over the findings about protected rules on a Gateway that a regular expression hides. Each
+// comes with the routes of both rules in turn.
+func (p *Plan) HiddenRouteRules(gw *model.Gateway) iter.Seq2[model.ObjectRef, model.Finding] {
+	return func(yield func(model.ObjectRef, model.Finding) bool) {
+		for _, listener := range gw.AllListeners() {
+			for _, host := range p.listenerHosts(gw, listener) {
+				for _, hidden := range table.FindHidden(host.Rules.All()) {
+					finding := hidden.Finding("host " + cmp.Or(host.Name, listener.Hostname, "*"))
+					if !yield(hidden.Rule.Source, finding) || !yield(hidden.Winner.Source, finding) {
+						return
+					}
+				}
+			}
 		}
 	}
-	return rules
 }
 
 // l4Rules returns one rule for each route of a TCP or UDP listener, oldest first. These routes are not in the table.

@@ -14,6 +14,9 @@ func (p *Plan) Lookup(req table.Request, vars table.Variables) table.Result {
 	if result.Rule != nil && p.upcoming != nil {
 		next := p.upcoming.table.Lookup(req, vars)
 		result.Rule = interimRule(result.Rule, next.Rule)
+		if result.Rule != nil {
+			result.AdoptGuards(next)
+		}
 		result.TLSSettings = interimTLSSettings(result.TLSSettings, next.TLSSettings)
 	}
 	return result

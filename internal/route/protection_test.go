@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"minato/internal/model"
+	"minato/internal/route/table"
 )
 
 func answering(i *model.Ingress, status int) *model.Ingress {
@@ -14,7 +15,8 @@ func answering(i *model.Ingress, status int) *model.Ingress {
 	return i
 }
 
-// answer is the status that the proxy itself gives, or else the Service.
+// answer is the status that the proxy itself gives. Otherwise it is the Service, followed by "+" and the Ingress of
+// each guard.
 func answer(t *testing.T, p *Plan, url string) string {
 	t.Helper()
 	r := routeOf(t, p, url)
@@ -24,7 +26,14 @@ func answer(t *testing.T, p *Plan, url string) string {
 	case r.Policy.StaticResponse != nil:
 		return fmt.Sprint(r.Policy.StaticResponse.Status)
 	}
-	return r.FirstPool().Service.Name
+
+	host, written, _ := strings.Cut(url, "/")
+	path, _ := table.ParsePath("/" + written)
+	text := r.FirstPool().Service.Name
+	for _, guard := range lookup(p, host, path).Guards {
+		text += "+" + guard.Source.Name
+	}
+	return text
 }
 
 func TestAnAnswerProtectsEveryReadingOfItsPath(t *testing.T) {
@@ -58,43 +67,150 @@ func TestAWeakerProtectionIsNoWayAroundAStrongerOne(t *testing.T) {
 	office := ranges("192.0.2.0/24")
 	health := newIngress(t, "b", "x Prefix /admin/health health")
 	health.EditPolicy().Access = &model.AccessControl{Allow: office}
-	for want, allow := range map[string]bool{"admin": true, "400": false} {
+	for want, allow := range map[string]bool{"admin admin admin": true, "admin+b admin+b health+a": false} {
 		admin := withPassword(newIngress(t, "a", "x Prefix /admin admin"))
 		if allow {
 			admin.EditPolicy().Access.Allow = office
 		}
 		p := New(snapshot(admin, health))
-		for _, path := range []string{"/admin/;/health", "/admin/health;x", "/admin//health"} {
-			if got := answer(t, p, "x"+path); got != want {
-				t.Errorf("%s: %s, want %s", path, got, want)
-			}
+		if got := answers(t, p, "/admin/;/health /admin/health;x /admin//health"); got != want {
+			t.Errorf("%s, want %s", got, want)
 		}
 	}
 }
 
-func TestAHiddenProtectedPathIsReported(t *testing.T) {
-	for _, c := range []struct {
-		open, protected string
-		hidden          bool
+// answers returns the answer for each of several paths of the host x.
+func answers(t *testing.T, p *Plan, paths string) string {
+	t.Helper()
+	var all []string
+	for path := range strings.FieldsSeq(paths) {
+		all = append(all, answer(t, p, "x"+path))
+	}
+	return strings.Join(all, " ")
+}
+
+func TestTwoLoginsOfOneKindCannotBeCombined(t *testing.T) {
+	password := func(secret string) *model.AccessControl {
+		return &model.AccessControl{Basic: &model.BasicAuth{Secret: secret}}
+	}
+	server := func(host string, allow ...string) *model.AccessControl {
+		return &model.AccessControl{External: &model.ExternalAuth{Host: host}, Allow: ranges(allow...)}
+	}
+
+	for name, c := range map[string]struct {
+		root, admin *model.AccessControl
+		want        string
 	}{
-		{"/(.*)", "/api", true}, {"/(.*)(/|$)(.*)(.*)", "/(api|x)/[0-9]+", true}, {"/api/(.*)", "/api", true},
-		{"/(.*)", "/admin", false}, {"/api/health(.*)", "/api", false}, {"/shop(/|$)(.*)", "/api", false},
+		"two passwords":                  {password("one"), password("two"), "400"},
+		"two servers":                    {server("one"), server("two"), "400"},
+		"a password and a server":        {password("one"), server("two"), "web+b"},
+		"one server with two allowlists": {server("one", "10.0.0.0/8"), server("one", "192.0.2.0/24"), "web+b"},
+	} {
+		root, admin := newIngress(t, "a", "x Prefix / web"), newIngress(t, "b", "x Prefix /admin admin")
+		root.EditPolicy().Access, admin.EditPolicy().Access = c.root, c.admin
+		if got := answer(t, New(snapshot(root, admin)), "x/admin;x"); got != c.want {
+			t.Errorf("%s: %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestAHiddenProtectedPathKeepsItsChecksAndIsReported(t *testing.T) {
+	for _, c := range []struct {
+		open, protected, path, want string
+		reported                    bool
+	}{
+		{"/(.*)", "/api", "/api/1", "web+b", true},
+		{"/(.*)", "/api", "/API", "web+b", true},
+		{"/(.*)", "/api", "/other", "web", true},
+		{"/(.*)", "/", "/other", "web+b", true},
+		{"/(.*)(/|$)(.*)(.*)", "/(api|x)/[0-9]+", "/api/1", "web+b", true},
+		{"/api/(.*)", "/api", "/api/1", "web+b", true},
+		{`/.*\.js`, "/api", "/api/users.js", "web+b", true},
+		{"/blog/(.*)(.*)", `/.*\.php`, "/blog/a.php", "web+b", false},
+		{"/(?!static)(.*)", "/api", "/api/1", "web+b", false},
+		{"/(.*)", "/admin", "/admin/1", "api", false},
+		{"/shop(/|$)(.*)", "/api", "/shop", "web", false},
+
+		// An open rule below a protected one stays open.
+		{"/api/health(.*)", "/api", "/api/health", "web", false},
+		{"/api/[^/]+/avatar", "/api", "/api/7/avatar", "web", false},
+		{"/(web|api)/health", "/api", "/api/health", "web", false},
+		{`/.*\.js`, "/", "/a/b.js", "web", false},
+		{"/()$", "/", "/", "web", false},
+		{"/(?!admin)(.*)", "/", "/shop", "web", false},
 	} {
 		open := rewriting(newIngress(t, "a", "x Prefix "+c.open+" web"), "/", "1")
 		api := withPassword(newIngress(t, "b", "x Prefix "+c.protected+" api"))
 		p := New(snapshot(open, api))
-		for _, i := range []*model.Ingress{open, api} {
-			got := p.Findings(i.Name).Texts()
-			if strings.Contains(fmt.Sprint(got), "hides the protected path") != c.hidden ||
-				slices.ContainsFunc(p.Findings(i.Name), func(f model.Finding) bool { return !f.AlsoInReplaced }) {
-				t.Errorf("%+v: %s is told %q", c, i.Name, got)
-			}
+		if got := answer(t, p, "x"+c.path); got != c.want {
+			t.Errorf("%+v: got %s", c, got)
 		}
-		if got := service(p, "x", "/api/1"); c.hidden && got != "web" {
-			t.Errorf("%+v: the order has changed, and requests go to %s", c, got)
+
+		// Migrating changes what happens to the requests, so the finding is not one that ingress-nginx shares.
+		isReport := func(f model.Finding) bool { return f.Code == model.PathHidden && !f.AlsoInReplaced }
+		for _, i := range []*model.Ingress{open, api} {
+			if slices.ContainsFunc(p.Findings(i.Name), isReport) != c.reported {
+				t.Errorf("%+v: %s is told %q", c, i.Name, p.Findings(i.Name).Texts())
+			}
 		}
 		if got := problems(New(snapshot(withPassword(open), api)), "b"); got != "" {
 			t.Errorf("%+v: with the same protection for both, it is told %q", c, got)
 		}
+	}
+}
+
+func TestEveryKindOfHiddenCheckApplies(t *testing.T) {
+	api := func() *model.Ingress { return newIngress(t, "b", "x Prefix /api api") }
+	for name, c := range map[string]struct {
+		hidden *model.Ingress
+		want   string // for /api/x, /api/secret and /other
+	}{
+		"a rate limit":   {annotate(api(), "limit-rps", "1"), "web+b web+b web"},
+		"a closed rule":  {protected(api(), false), "503 503 web"},
+		"a response":     {answering(api(), 403), "403 403 web"},
+		"only body size": {annotate(api(), "proxy-body-size", "1k"), "web web web"},
+		"a snippet": {annotate(api(), "configuration-snippet", "if ($uri ~ secret) { return 404; }"),
+			"web 404 web"},
+	} {
+		p := New(snapshot(rewriting(newIngress(t, "a", "x Prefix /(.*) web"), "/", "1"), c.hidden))
+		if got := answers(t, p, "/api/x /api/secret /other"); got != c.want {
+			t.Errorf("%s: %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestAHiddenExceptionStaysOpen(t *testing.T) {
+	p := New(snapshot(rewriting(newIngress(t, "a", "x Prefix /(.*)(.*)(.*) web"), "/", "1"),
+		withPassword(newIngress(t, "b", "x Prefix /api api")), newIngress(t, "c", "x Prefix /api/health api")))
+	if got := answers(t, p, "/api/x /api/health"); got != "web+b web" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestANewerIngressProtectsThePathOfAnOlderOneOnlyInItsNamespace(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*model.Ingress)
+		want   string
+	}{
+		"the same namespace": {func(*model.Ingress) {}, "web+b"},
+		"a taken-over class": {func(i *model.Ingress) { i.TakenOver = true }, "web"},
+		"another namespace":  {func(i *model.Ingress) { i.Name.Namespace, i.SharesHosts = "other", true }, "web"},
+	} {
+		newer := withPassword(newIngress(t, "b", "x Prefix /admin admin"))
+		c.change(newer)
+		p := New(snapshot(newIngress(t, "a", "x Prefix /admin web"), newer))
+		if got := answer(t, p, "x/admin"); got != c.want || !p.Findings(newer.Name).Has(model.PathTaken) {
+			t.Errorf("%s: %s, want %s; its owner is told %q", name, got, c.want, p.Findings(newer.Name).Texts())
+		}
+	}
+}
+
+func TestAGuardAppliesBeforeItsUpdateIsPublished(t *testing.T) {
+	open := rewriting(newIngress(t, "a", "x Prefix /(.*) web"), "/", "1")
+	before := New(snapshot(open))
+	after := before.Next(snapshot(open, withPassword(newIngress(t, "b", "x Prefix /api api"))))
+	got := answer(t, before.Withdraw(after), "x/api") + " " + answer(t, after.Withdraw(before), "x/api")
+	if got != "web+b web+b" {
+		t.Errorf("while the guard is added and removed: %s", got)
 	}
 }

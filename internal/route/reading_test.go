@@ -40,7 +40,7 @@ func TestImplementationSpecificIsAPrefixThatOpensNothing(t *testing.T) {
 			"a protected root":    {onlyFor(root(), office), api(), "api web", false},
 			"a protected path":    {root(), onlyFor(api(), office), "api api", true},
 			"the same protection": {onlyFor(root(), office), onlyFor(api(), office), "api web", false},
-			"two protections":     {onlyFor(root(), "192.0.2.0/24"), onlyFor(api(), office), "api 400", true},
+			"two protections":     {onlyFor(root(), "192.0.2.0/24"), onlyFor(api(), office), "api web+b", true},
 			"an answer":           {root(), answering(api(), 403), "403 403", true},
 			"a younger Prefix": {specific(newIngress(t, "a", host+" Prefix /api web", host+" Prefix / web")),
 				onlyFor(newIngress(t, "b", host+" Prefix /api api"), office), "api web", true},

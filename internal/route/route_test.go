@@ -141,7 +141,8 @@ func TestRewrite(t *testing.T) {
 		{"/a/(.*)", []string{"/", "1"}, "/a/x%2Fy%25", "/x%2Fy%25"},
 		{"/a/(.*)", []string{"/", "9"}, "/a/b", "/"}, // no such group
 		{"/a/x(.*)", []string{"/", "1"}, "/a/x../secret", "400"},
-		{"/a/x(.*)", []string{"/b/", "1"}, "/a/x../secret", "/secret"},
+		{"/a/x(.*)", []string{"/b/", "1"}, "/a/x../secret", "400"},
+		{"/a/(.*)", []string{"/b/../", "1"}, "/a/x", "/x"},
 	} {
 		p := New(snapshot(rewriting(newIngress(t, "a", "x Prefix "+c.path+" web"), c.target...)))
 		path, err := table.ParsePath(c.request)

@@ -15,22 +15,29 @@ type denial struct {
 	challenges []string // values for the WWW-Authenticate header
 }
 
-// checkAccess enforces the rule's access control. It rejects a denied request, or redirects it to the sign-in URL.
+// checkAccess enforces access control. It rejects a denied request, or redirects it to the sign-in URL.
 func checkAccess(x *exchange) bool {
-	access := x.policy.Access
-	if access == nil {
+	if x.policy.Access == nil && len(x.guards) == 0 {
 		return false
-	}
-	if denied := evaluateAccess(x, access); denied != nil {
-		return x.deny(denied, access)
 	}
 
 	// The ExternalAuth filter of a Gateway API route must pass in addition, even with SatisfyAny. It comes last, so that
 	// its server never sees a request that the other checks deny.
-	if x.rule.AuthPool != nil {
-		return checkAuthFilter(x, access.External.Filter)
+	return x.checkAllRules(checkRuleAccess) || x.checkAllRules(checkRuleAuthFilter)
+}
+
+func checkRuleAccess(x *exchange) bool {
+	access := x.policy.Access
+	if access == nil {
+		return false
 	}
-	return false
+	denied := evaluateAccess(x, access)
+	return denied != nil && x.deny(denied, access)
+}
+
+func checkRuleAuthFilter(x *exchange) bool {
+	access := x.policy.Access
+	return access != nil && x.rule.AuthPool != nil && checkAuthFilter(x, access.External.Filter)
 }
 
 // deny responds to a request that has failed access control. It always returns true.

@@ -37,8 +37,9 @@ type exchange struct {
 	gateway   *message.GatewayPort // nil if the request is for an Ingress
 	origin
 
-	path          table.Path  // the parsed and normalized request path
-	rule          *table.Rule // nil until a rule has matched
+	path          table.Path    // the parsed and normalized request path
+	rule          *table.Rule   // nil until a rule has matched
+	guards        []*table.Rule // other rules whose checks the request must pass; see guard.go
 	policy        *model.RoutePolicy
 	proxyConfig   *model.ProxyConfig // from the rule, or else from the port; may be nil
 	nginxClass    *model.ProxyConfig // same as proxyConfig for an ingress-nginx class; otherwise nil
@@ -58,7 +59,7 @@ type exchange struct {
 	runningGroup *atomic.Int64 // set while the request is counted in Config.Running
 	tunnel       *tunnel.Conn  // set once the request has become a tunnel
 
-	releaseRateLimit   func() // frees the request's slot in the rate limiter; may be nil
+	releaseRateLimit   func() // frees the request's slots in the rate limiters; may be nil
 	authResponseHeader message.Header
 	listenerCookies    []string // Set-Cookie values from the ExternalAuth servers of the listener
 

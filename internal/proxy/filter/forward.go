@@ -66,6 +66,7 @@ func buildBackendHeader(x *exchange) bool {
 		}
 	}
 
+	x.applyGuardLogins()
 	var auth *model.ExternalAuth
 	if x.policy.Access != nil {
 		auth = x.policy.Access.External

@@ -43,7 +43,7 @@ func setResponseHeaders(x *exchange) {
 	for _, cookie := range x.listenerCookies {
 		h.Add("Set-Cookie", cookie)
 	}
-	if x.authResponseHeader != nil && (isSuccessOrRedirect(x.response.Status) || policy.Access.External.AlwaysSetCookie) {
+	if x.authResponseHeader != nil && (isSuccessOrRedirect(x.response.Status) || x.externalAuth().AlwaysSetCookie) {
 		for cookie := range x.authResponseHeader.Values("Set-Cookie") {
 			h.Add("Set-Cookie", cookie)
 		}

@@ -101,8 +101,7 @@ func (x *exchange) allowsHeaderSpelling(name string) bool {
 func (x *exchange) couldSpoofTrustedHeader(name string) bool {
 	isAlias := func(other string) bool { return isHeaderAlias(other, name) }
 
-	access := x.policy.Access
-	if access != nil && access.External != nil && slices.ContainsFunc(access.External.ResponseHeaders, isAlias) {
+	if auth := x.externalAuth(); auth != nil && slices.ContainsFunc(auth.ResponseHeaders, isAlias) {
 		return true
 	}
 

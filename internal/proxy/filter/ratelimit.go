@@ -11,16 +11,18 @@ import (
 	"minato/internal/model"
 )
 
-// enforceRateLimits rejects the request if its client exceeds the rule's request rate or concurrency limit.
-func enforceRateLimits(x *exchange) bool {
+// enforceRateLimits rejects the request if its client exceeds a request rate or a concurrency limit.
+func enforceRateLimits(x *exchange) bool { return x.checkAllRules(enforceRuleRateLimits) }
+
+func enforceRuleRateLimits(x *exchange) bool {
 	if x.policy.Limits == nil {
 		return false
 	}
 
 	key := limiterKey{source: x.rule.Source, configMap: x.policy.ProtectionConfigMap}
-	var ok bool
-	x.releaseRateLimit, ok = x.chain.limiters.acquire(key, x.policy.Limits, x.clientAddr, x.startTime)
+	release, ok := x.chain.limiters.acquire(key, x.policy.Limits, x.clientAddr, x.startTime)
 	if ok {
+		x.holdRateLimit(release)
 		return false
 	}
 
@@ -36,6 +38,20 @@ func enforceRateLimits(x *exchange) bool {
 		status = cmp.Or(x.nginxClass.RateLimitStatus, status)
 	}
 	return x.reject(model.CauseLimited, status, "This client has sent too many requests.")
+}
+
+// holdRateLimit arranges for release to be called when the request ends.
+func (x *exchange) holdRateLimit(release func()) {
+	earlier := x.releaseRateLimit
+	if earlier == nil {
+		x.releaseRateLimit = release
+		return
+	}
+
+	x.releaseRateLimit = func() {
+		earlier()
+		release()
+	}
 }
 
 // limiterKey identifies the requests that are counted together: those of an Ingress, or those of the rules of one route

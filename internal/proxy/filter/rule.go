@@ -56,6 +56,7 @@ func findRule(x *exchange) bool {
 // kind of authentication, that minato does not support.
 func (x *exchange) applyRule(result table.Result) (answered bool) {
 	x.policy = x.rule.Policy
+	x.adoptGuards(result.Guards)
 	x.requireHTTPS = result.RedirectsToHTTPS()
 	if x.gateway == nil {
 		x.applyProxyConfig(x.rule.ProxyConfig)

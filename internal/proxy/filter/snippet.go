@@ -41,6 +41,10 @@ func (x *exchange) rerunSnippetsIfNeeded(req table.Request, result table.Result)
 // applySnippetRequestHeaders applies a snippet's header changes to the incoming request itself, so that access control
 // and variables see the new values.
 func applySnippetRequestHeaders(x *exchange) bool {
+	return x.checkAllRules(applyRuleSnippetRequestHeaders)
+}
+
+func applyRuleSnippetRequestHeaders(x *exchange) bool {
 	snippet := x.policy.Snippet
 	if snippet == nil {
 		return false

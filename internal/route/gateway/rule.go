@@ -63,6 +63,10 @@ func compileFiltersAndBackends(route *model.Route, index int, gw *model.Gateway)
 	// A rule that neither redirects nor has a usable backend only ever answers with an error.
 	isUsable := func(b table.Backend) bool { return b.ErrorStatus == 0 || b.Policy != nil }
 	rule.ResponseBlocksAccess = rule.Policy.Redirect == nil && !slices.ContainsFunc(rule.Backends, isUsable)
+
+	// A missing Service is no protection, so it must not stop the requests of another rule.
+	lacksOnlyBackends := rule.ResponseBlocksAccess && spec.Problem == "" && len(spec.Backends) > 0
+	rule.YieldsToRegex = lacksOnlyBackends && !spec.HasProtectionFilter() && spec.Auth == nil
 	return rule
 }
 

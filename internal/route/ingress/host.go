@@ -97,7 +97,7 @@ func (h *hostBuilder) addRules(ingresses []*model.Ingress) {
 		h.hasRules = true
 		h.addPaths(rule, useRegex)
 	}
-	h.reportShadowedPaths()
+	h.reportHiddenPaths()
 	h.reportAliasDifferences(rules)
 
 	for _, ing := range ingresses {
@@ -227,6 +227,13 @@ func (h *hostBuilder) addPath(ing *model.Ingress, path model.IngressPath, useReg
 
 	r.exemptFromAuthAndRedirect()
 	h.reportPathDifferences(r)
+
+	// A newer Ingress cannot take a path from an older one, but it can protect that path within its namespace.
+	existing := h.ruleWithMatch(r.Match)
+	isNeighbor := existing != nil && existing.Source != r.Source && existing.Source.Namespace == r.Source.Namespace
+	if isNeighbor && !ing.TakenOver && r.IsProtected() {
+		existing.duplicates = append(existing.duplicates, r)
+	}
 	h.claimPath(r)
 }
 
@@ -246,6 +253,10 @@ func (h *hostBuilder) claimPath(r *ruleBuilder) {
 
 	finding := model.PathTaken.Sharedf("%s path %q of %s already belongs to the older %s; choose another host or path",
 		r.Type, r.OriginalPath, h.describeHost(), existing.Source)
+	if slices.Contains(existing.duplicates, r) {
+		finding = model.PathTaken.Findingf("%s path %q of %s already belongs to the older %s, so this Ingress only adds "+
+			"its checks to that rule; merge the two", r.Type, r.OriginalPath, h.describeHost(), existing.Source)
+	}
 	h.addFinding(r.ingress.Name, finding.CausedBy(existing.Source.Kind, existing.Source.ObjectName))
 }
 

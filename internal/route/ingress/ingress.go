@@ -25,7 +25,7 @@
 //	certificate.go  chooses the certificate of a host
 //	tls.go          client certificates, and TLS to backends
 //	passthrough.go  hosts whose backends terminate TLS themselves
-//	protection.go   rules that fail closed, and protected paths that others shadow
+//	protection.go   rules that fail closed, and protected paths that others hide
 //	report.go       the problems of an Ingress, for its owner
 package ingress
 

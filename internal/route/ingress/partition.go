@@ -140,7 +140,7 @@ func (h *hostBuilder) rankPartitions(partitions []*hostBuilder, ingresses []*mod
 		}
 	}
 
-	h.reportShadowedPaths()
+	h.reportPathsHiddenByOtherNamespaces()
 	slices.SortStableFunc(rules, oldestFirst)
 	h.reportDuplicateRules(rules)
 }

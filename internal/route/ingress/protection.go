@@ -3,11 +3,11 @@ package ingress
 import (
 	"fmt"
 	"regexp"
-	"regexp/syntax"
 	"slices"
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/route/table"
 	"minato/internal/text/pcre"
 )
 
@@ -72,78 +72,42 @@ func literalPrefix(expr string) string {
 	return strings.ToValidUTF8(expr[:end], "")
 }
 
-// reportShadowedPaths warns if a longer regex path takes requests away from a shorter one that has stricter access
-// control. The owners of both Ingresses get the warning. The rules are not reordered, because their order must match
-// ingress-nginx.
-func (h *hostBuilder) reportShadowedPaths() {
+// findHiddenPaths returns the protected paths from which a longer regular expression takes requests. The rules are not
+// reordered, because their order must match ingress-nginx.
+func (h *hostBuilder) findHiddenPaths() []table.HiddenRule {
 	if !h.hasRegex {
-		return
+		return nil
 	}
 
-	paths := h.sortedPaths()
-	for i, protected := range paths {
-		if !protected.RestrictsAccess() || protected.BacktrackingRegexp != nil {
+	var rules []*table.Rule
+	for _, r := range h.sortedPaths() {
+		rules = append(rules, &r.Rule)
+	}
+	return table.FindHidden(rules)
+}
+
+// reportHiddenPaths tells the owners of both Ingresses that one hides a protected path of the other.
+func (h *hostBuilder) reportHiddenPaths() {
+	for _, hidden := range h.findHiddenPaths() {
+		h.addFinding(hidden.Rule.Source.ObjectName, hidden.Finding(h.describeHost()))
+		h.addFinding(hidden.Winner.Source.ObjectName, hidden.Finding(h.describeHost()))
+	}
+}
+
+// reportPathsHiddenByOtherNamespaces is like reportHiddenPaths, for the rules without a host of several namespaces.
+// Their checks never apply to each other, but neither do the requests reach the protected rule's backends.
+func (h *hostBuilder) reportPathsHiddenByOtherNamespaces() {
+	for _, hidden := range h.findHiddenPaths() {
+		protected, winner := hidden.Rule, hidden.Winner
+		if protected.Source.Namespace == winner.Source.Namespace {
 			continue
 		}
 
-		isWeaker := func(other *ruleBuilder) bool { return !other.AtLeastAsStrict(&protected.Rule) }
-		if !slices.ContainsFunc(paths[:i], isWeaker) {
-			continue
-		}
-
-		// Test a path that the protected rule matches, and a subpath of it. "~" is just an arbitrary file name.
-		sample := samplePath(protected.Regexp)
-		for _, path := range []string{sample, strings.TrimSuffix(sample, "/") + "/~"} {
-			winner := h.lookupPath(path)
-			if winner != nil && protected.Regexp.MatchString(path) && isWeaker(winner) {
-				h.addShadowingFindings(protected, winner, strings.TrimSuffix(path, "~"))
-				break
-			}
-		}
-	}
-}
-
-// addShadowingFindings tells the owners of two rules that requests for path match the rule winner, and so bypass the
-// access control of the rule protected.
-func (h *hostBuilder) addShadowingFindings(protected, winner *ruleBuilder, path string) {
-	text := fmt.Sprintf("path %q of %s hides the protected path %q of %s on %s, so requests "+
-		"for %s lack that protection. As in ingress-nginx, the longer of two regular expressions is tried "+
-		"first; make the protected path the longer one",
-		winner.OriginalPath, winner.Source, protected.OriginalPath, protected.Source, h.describeHost(), path)
-	h.addFinding(protected.ingress.Name, model.PathTaken.Sharedf("%s", text))
-	h.addFinding(winner.ingress.Name, model.PathTaken.Sharedf("%s", text))
-}
-
-// samplePath returns a short path that a regular expression is likely to match.
-func samplePath(expr *regexp.Regexp) string {
-	tree, err := syntax.Parse(strings.TrimPrefix(expr.String(), "(?i)"), syntax.Perl)
-	if err != nil {
-		return "/"
-	}
-
-	var b strings.Builder
-	writeSampleMatch(&b, tree.Simplify())
-	return "/" + strings.TrimPrefix(b.String(), "/")
-}
-
-// writeSampleMatch writes a short string that matches a parsed regular expression. It omits all optional parts.
-func writeSampleMatch(b *strings.Builder, node *syntax.Regexp) {
-	switch node.Op {
-	case syntax.OpLiteral:
-		b.WriteString(string(node.Rune))
-	case syntax.OpCharClass:
-		if n := len(node.Rune); n > 0 {
-			// Pick a character from the class's last range, as close to 'z' as possible.
-			low, high := node.Rune[n-2], node.Rune[n-1]
-			b.WriteRune(min(high, max(low, 'z')))
-		}
-	case syntax.OpAnyChar, syntax.OpAnyCharNotNL:
-		b.WriteByte('x')
-	case syntax.OpAlternate:
-		writeSampleMatch(b, node.Sub[0])
-	case syntax.OpConcat, syntax.OpCapture, syntax.OpPlus:
-		for _, sub := range node.Sub {
-			writeSampleMatch(b, sub)
-		}
+		finding := model.PathTaken.Sharedf("path %q of %s hides the protected path %q of %s on %s, so the other "+
+			"namespace gets the requests for %s. As in ingress-nginx, the longer of two regular expressions is tried "+
+			"first; make the protected path the longer one",
+			winner.OriginalPath, winner.Source, protected.OriginalPath, protected.Source, h.describeHost(), hidden.Path)
+		h.addFinding(protected.Source.ObjectName, finding)
+		h.addFinding(winner.Source.ObjectName, finding)
 	}
 }

@@ -16,6 +16,7 @@ type ruleBuilder struct {
 	table.Rule
 	ingress               *model.Ingress
 	unsupportedProtection model.UnsupportedProtection // access control that minato cannot provide
+	duplicates            []*ruleBuilder              // see table.Rule.Duplicates
 	isSlashRedirect       bool                        // the rule was generated to redirect "/path" to "/path/"
 }
 
@@ -25,7 +26,7 @@ const defaultHSTS = "max-age=31536000; includeSubDomains"
 
 // newBareRule returns a rule that belongs to an Ingress, but has none of its settings.
 func newBareRule(ing *model.Ingress) *ruleBuilder {
-	return &ruleBuilder{Rule: table.Rule{Source: Ref(ing.Name)}, ingress: ing}
+	return &ruleBuilder{Rule: table.Rule{Source: Ref(ing.Name), YieldsToRegex: true}, ingress: ing}
 }
 
 // newRule returns a rule with the settings of an Ingress. It matches every path until setPath is called.
@@ -76,6 +77,7 @@ func PoolName(ing *model.Ingress, backend model.IngressBackend, upstream model.U
 
 // setPath sets the path that the rule matches. If no request can have that path, it returns advice for the user.
 func (r *ruleBuilder) setPath(path model.IngressPath, useRegex bool) (problem string) {
+	r.YieldsToRegex = false
 	r.OriginalPath = path.Path
 	r.Type = path.Type
 	if useRegex {
@@ -159,6 +161,9 @@ func (r *ruleBuilder) editPolicy(edit func(*model.RoutePolicy)) {
 func (r *ruleBuilder) build(host string) *table.Rule {
 	rule := r.Rule
 	rule.Host = host
+	for _, duplicate := range r.duplicates {
+		rule.Duplicates = append(rule.Duplicates, duplicate.build(host))
+	}
 
 	// rewrite-target applies to regex paths. It also applies to a default backend, which ingress-nginx treats as the path
 	// "/".

@@ -12,17 +12,21 @@ import (
 // lenientPathForms interprets an unescaped path like the most lenient backends, which treat backslashes as separators
 // and ignore parameters after a semicolon. It returns two forms, because only some backends remove empty segments.
 func lenientPathForms(unescaped string) []string {
-	segments := strings.Split(strings.ReplaceAll(unescaped, "\\", "/"), "/")
-	for i, segment := range segments {
-		segments[i], _, _ = strings.Cut(segment, ";")
-	}
-
-	joined := strings.Join(segments, "/")
+	joined := withoutParameters(strings.ReplaceAll(unescaped, "\\", "/"))
 	clean := path.Clean(joined)
 	if strings.HasSuffix(joined, "/") && clean != "/" {
 		clean += "/"
 	}
 	return []string{clean, joined}
+}
+
+// withoutParameters removes the parameters after a semicolon from each segment of a path.
+func withoutParameters(path string) string {
+	segments := strings.Split(path, "/")
+	for i, segment := range segments {
+		segments[i], _, _ = strings.Cut(segment, ";")
+	}
+	return strings.Join(segments, "/")
 }
 
 // unescapeRepeatedly unescapes a path up to three times, as a chain of servers might.

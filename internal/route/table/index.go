@@ -10,7 +10,8 @@ import (
 // request. The zero value is an empty list.
 type Rules struct {
 	ordered []*Rule
-	index   *pathIndex // nil if there are so few rules that trying all of them is faster
+	index   *pathIndex   // nil if there are so few rules that trying all of them is faster
+	hiding  *hidingIndex // nil unless a regular expression comes before a protected rule
 }
 
 // pathIndex finds the rules that may match a path. It stores positions in Rules.ordered, in ascending order.
@@ -25,8 +26,12 @@ const maxUnindexedRules = 8
 
 // NewRules returns a list of the given rules, in the given order. The caller must not modify them afterwards.
 func NewRules(ordered ...*Rule) Rules {
+	return Rules{ordered: ordered, index: newPathIndex(ordered), hiding: newHidingIndex(ordered)}
+}
+
+func newPathIndex(ordered []*Rule) *pathIndex {
 	if len(ordered) <= maxUnindexedRules {
-		return Rules{ordered: ordered}
+		return nil
 	}
 
 	index := &pathIndex{byPath: map[string][]int{}}
@@ -41,7 +46,7 @@ func NewRules(ordered ...*Rule) Rules {
 			index.pathLengths = slices.Insert(index.pathLengths, i, len(rule.Path))
 		}
 	}
-	return Rules{ordered: ordered, index: index}
+	return index
 }
 
 // All returns the rules in their order. The caller must not change the slice.

@@ -3,7 +3,6 @@ package table
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"minato/internal/model"
 )
@@ -31,6 +30,8 @@ func DefaultVariables(name string) string {
 // Result is the outcome of a lookup.
 type Result struct {
 	Rule *Rule // if nil, the request gets a 404, or a 421 if Misdirected is set
+	// Guards are other rules that the request could belong to. It must pass their access control and limits too.
+	Guards []*Rule
 	// Misdirected means that the host is not served on this connection, so the client must open another one.
 	Misdirected bool
 	// SnippetRule is the rule whose nginx snippets ran for the request, or nil if none ran. If it is set, the result may
@@ -46,15 +47,17 @@ type Result struct {
 
 // RedirectsToHTTPS reports whether the request is redirected to HTTPS if it arrived over plain HTTP.
 func (r Result) RedirectsToHTTPS() bool {
-	rule := cmp.Or(r.Rule, r.NotFoundRule)
-	if rule == nil {
-		return false
+	redirects := func(rule *Rule) bool {
+		mode := rule.Policy.HTTPSRedirect
+		return mode == model.RedirectAlways || (mode == model.RedirectTLSHosts && r.hasTLS)
 	}
-	mode := rule.Policy.HTTPSRedirect
-	return mode == model.RedirectAlways || (mode == model.RedirectTLSHosts && r.hasTLS)
+
+	rule := cmp.Or(r.Rule, r.NotFoundRule)
+	return rule != nil && (redirects(rule) || slices.ContainsFunc(r.Guards, redirects))
 }
 
-// Lookup finds the rule for a request. It does not allocate, unless it rejects the request or runs snippets.
+// Lookup finds the rule for a request. It does not allocate for a plain request that belongs to one rule, unless it
+// runs snippets.
 func (t Table) Lookup(req Request, vars Variables) Result { return t.Port(req.Port).Lookup(req, vars) }
 
 // Lookup is like Table.Lookup, but uses this port regardless of req.Port.
@@ -73,14 +76,11 @@ func (p *Port) Lookup(req Request, vars Variables) Result {
 	}
 
 	// Repeat the lookup for each way in which a backend may interpret the path, and with minato's own path matching
-	// instead of ingress-nginx's. The strictest result wins, so that access control cannot be bypassed.
+	// instead of ingress-nginx's. The request must pass the checks of all results.
 	hasNativeVariant := result.hasNativeVariant // saved, because the next step may replace result
-	ok := listener.checkAlternativePaths(&result, &req, ruleSelector{}, vars)
-	if ok && hasNativeVariant && cmp.Or(result.Rule, p.Fallback) != nil {
-		ok = listener.checkNativeVariant(&result, &req, vars)
-	}
-	if !ok {
-		return result
+	listener.checkAlternativePaths(&result, &req, ruleSelector{}, vars)
+	if hasNativeVariant && cmp.Or(result.Rule, p.Fallback) != nil && !result.Rule.HasAmbiguousPath() {
+		listener.checkNativeVariant(&result, &req, vars)
 	}
 
 	if result.Rule == nil {
@@ -141,79 +141,6 @@ type ruleSelector struct {
 	partitionNamespace string // whose rules to use on a shared host; if empty, the path decides
 }
 
-// checkNativeVariant repeats the lookup with minato's own path semantics instead of those of ingress-nginx, and keeps
-// the stricter result. It returns false if the request is rejected as ambiguous.
-func (l *Listener) checkNativeVariant(result *Result, req *Request, vars Variables) bool {
-	lookup := func(selector ruleSelector) Result {
-		other := l.matchPath(req, req.Path.Normalized, selector, vars)
-		l.checkAlternativePaths(&other, req, selector, vars) // any rejection is stored in other
-		return other
-	}
-
-	firstPartition := result.partitionNamespace
-	native := lookup(ruleSelector{useNativeVariant: true})
-	if !result.keepStricter(native) {
-		return false
-	}
-	if firstPartition == native.partitionNamespace {
-		return true
-	}
-
-	// The two lookups ended in different namespaces. Repeat both within the namespace of the stricter result.
-	*result = lookup(ruleSelector{partitionNamespace: result.partitionNamespace})
-	native = lookup(ruleSelector{useNativeVariant: true, partitionNamespace: result.partitionNamespace})
-	return result.keepStricter(native)
-}
-
-// checkAlternativePaths repeats the lookup for every other way in which a backend may interpret the path, and keeps the
-// strictest result. It returns false if the request is rejected as ambiguous.
-func (l *Listener) checkAlternativePaths(result *Result, req *Request, selector ruleSelector, vars Variables) bool {
-	// matchWithURI looks up path with another value for $request_uri.
-	matchWithURI := func(path, requestURI string) Result {
-		return l.matchPath(req, path, selector, func(name string) string {
-			if name == "request_uri" {
-				return requestURI
-			}
-			return vars(name)
-		})
-	}
-
-	// The first lookup gave snippets a normalized $request_uri, but nginx passes it as the client sent it. Try that form
-	// too.
-	if result.readsRequestURI() && vars(RawRequestURIVariable) != vars("request_uri") {
-		result.keepStricter(matchWithURI(req.Path.Normalized, vars(RawRequestURIVariable)))
-	}
-
-	for _, path := range req.Path.Alternatives {
-		other := l.matchPath(req, path, selector, vars)
-		if !req.Path.HasUnsafeEscapes {
-			if !result.keepStricter(other) {
-				return false
-			}
-			continue
-		}
-
-		// Backends disagree about escaped backslashes and control characters, so every interpretation must match the same
-		// rule.
-		if !result.requireSameRule(other) {
-			return false
-		}
-		// If a snippet read $request_uri, also check with the alternative path in that variable.
-		if other.readsRequestURI() {
-			query := strings.TrimPrefix(vars("request_uri"), req.Path.Escaped)
-			other = matchWithURI(path, EscapePath(path)+query)
-			if !result.requireSameRule(other) {
-				return false
-			}
-		}
-	}
-	return true
-}
-
-func (r *Result) readsRequestURI() bool {
-	return r.Rule != nil && r.Rule.SnippetResult != nil && r.Rule.SnippetResult.readsRequestURI
-}
-
 // isHealthProbe reports whether HealthRule answers a request instead of the matched rule, which may be nil.
 func (p *Port) isHealthProbe(req Request, matched *Rule) bool {
 	if p.HealthRule == nil || !p.HealthRule.MatchesPath(req.Path.Normalized) || p.ServesHost(req.Host) {
@@ -264,6 +191,9 @@ func (l *Listener) matchPath(req *Request, path string, selector ruleSelector, v
 		if result.Rule.needsSnippetRun() || (result.Rule == nil && host.ServerBlock != nil) {
 			result.SnippetRule = cmp.Or(result.Rule, host.ServerBlock)
 			result.Rule = host.runSnippets(result.Rule, path, req.Path, vars)
+		}
+		if result.Rule != nil && (host.Rules.hiding != nil || len(result.Rule.Duplicates) > 0) {
+			host.guardHiddenRules(&result, path, req.Path, vars)
 		}
 		return result.Rule != nil || !host.FallThrough
 	})

@@ -108,6 +108,10 @@ func (p *Path) addAlternatives(unmerged string) error {
 	}
 	candidates = append(candidates, unmerged, mergeSlashes(unescapedOnce))
 
+	// Tomcat removes the parameters before it unescapes the path, so "/a;x%2Fy/b" is "/a/b".
+	servletPath, _ := url.PathUnescape(withoutParameters(p.Escaped))
+	candidates = append(candidates, mergeSlashes(servletPath))
+
 	// Backends disagree even more about backslashes and control characters.
 	p.HasUnsafeEscapes = strings.ContainsFunc(unescapedOnce, isUnsafeChar)
 	if p.HasUnsafeEscapes {

@@ -20,6 +20,11 @@ type Rule struct {
 	OriginalPath string // the path as written in Source
 	Rank         Rank   // set only for Gateway API routes, and for rules in Host.NamespacePartitions
 	IsDefault    bool   // the rule serves requests that match no other rule of its host, and is shown as "default"
+	// YieldsToRegex is true if the rule's checks do not apply to requests that a regular expression takes from it. That
+	// is so if no user wrote its path, or if it blocks requests only because its backends are missing.
+	YieldsToRegex bool
+	// Duplicates are protected rules with the same match, which have lost to this one. Their checks apply too.
+	Duplicates []*Rule
 	// Passthrough is true if the rule forwards whole TLS connections instead of requests.
 	Passthrough bool
 
@@ -143,8 +148,8 @@ func (r *Rule) CaptureGroups(path Path) []string {
 	return r.Regexp.FindStringSubmatch(path.Normalized)
 }
 
-// RewritePath returns the path to send to the backend. A rewritten path is normalized like any other, so that captured
-// parts of the request cannot cause path traversal. It returns ErrAmbiguousPath if that is impossible.
+// RewritePath returns the path to send to the backend. It returns ErrAmbiguousPath if captured parts of the request
+// would cause path traversal.
 func (r *Rule) RewritePath(path Path) (Path, error) {
 	// Snippets may already have determined the path, through a proxy_pass or a rewrite.
 	if r.SnippetResult != nil && r.SnippetResult.proxyPassPath.Escaped != "" {
@@ -158,13 +163,15 @@ func (r *Rule) RewritePath(path Path) (Path, error) {
 	}
 
 	groups := r.CaptureGroups(path)
-	if groups == nil && r.Regexp != nil { // the rule was chosen for another interpretation of the path
+	if groups == nil && r.Regexp != nil { // a snippet has changed the path, or the caller passed another one
 		return Path{}, ErrAmbiguousPath
 	}
 
 	var expander model.Expander
 	rewritten := expander.Expand(r.Rewrite, func(group string) string { return captureGroup(groups, group) })
-	if expander.LimitExceeded() {
+	// With "/img(.*)" and the target "/static/$1", the request "/img../admin" must not leave "/static".
+	isTraversal := hasDotSegment("/"+rewritten) && !hasDotSegment("/"+r.Rewrite.String())
+	if isTraversal || expander.LimitExceeded() {
 		return Path{}, ErrAmbiguousPath
 	}
 	return parseRewrittenPath(rewritten)

@@ -20,7 +20,10 @@
 //	index.go       finds the first matching rule without trying all of them
 //	snippet.go     runs nginx snippets for a request (with location.go, snippetrun.go and proxypass.go)
 //	backend.go     splits the requests of a rule among pools
-//	protection.go  keeps requests from bypassing access control
+//	protection.go  compares the access control of rules
+//	guard.go       combines the checks of all rules that a request could belong to
+//	reading.go     finds these rules for other readings of a path (backendpath.go: also of the backend's path)
+//	hidden.go      finds the protected rules behind a regular expression (sample.go builds example paths)
 //	path.go        normalizes paths (altpaths.go lists how backends may interpret them differently)
 //	map.go         an immutable hash map
 package table
@@ -118,7 +121,7 @@ type Host struct {
 	// request is matched within one of them. Rules then lists the rules of all namespaces, but is not used for matching.
 	NamespacePartitions []*Host
 	// NativeVariant is the same host, but with minato's own path matching instead of ingress-nginx's. A request is looked
-	// up in both, and the rule with the stricter access control wins. It is usually nil.
+	// up in both, and must pass the access control of both rules. It is usually nil.
 	NativeVariant *Host
 	// ServerBlock holds the nginx server snippet that runs for requests that match no rule. It may be nil.
 	ServerBlock *Rule

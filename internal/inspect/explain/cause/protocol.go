@@ -190,10 +190,15 @@ func (in Ingresses) BackendHop(i *model.Ingress, u model.Upstream) explain.Hop {
 	}
 }
 
+// IsServedByMinato reports whether minato is known to be the controller of an Ingress.
+func (in Ingresses) IsServedByMinato(i *model.Ingress) bool {
+	return !in.APIOnly || strings.Contains(in.IngressClasses[i.Class].Controller, "minato")
+}
+
 // IsNginxCompatible reports whether the controller of an Ingress interprets it as ingress-nginx does. likely is also
 // true if the IngressClass was not read, but is named "nginx".
 func (in Ingresses) IsNginxCompatible(i *model.Ingress) (known, likely bool) {
 	controller := in.IngressClasses[i.Class].Controller
-	known = !in.APIOnly || strings.Contains(controller, "ingress-nginx") || strings.Contains(controller, "minato")
+	known = in.IsServedByMinato(i) || strings.Contains(controller, "ingress-nginx")
 	return known, known || (controller == "" && i.Class == "nginx" && !i.HasNginxOrgAnnotations)
 }

@@ -25,6 +25,7 @@ func (c gatewayCheck) checkGatewayAPI(namespace string) {
 		}
 	}
 
+	c.checkHiddenRules(namespace)
 	for r := range api.API.Routes.Values() {
 		if namespace == "" || r.Ref.Namespace == namespace {
 			c.report.Routes++
@@ -40,6 +41,24 @@ func (c gatewayCheck) checkGatewayAPI(namespace string) {
 		if namespace == "" || p.Ref.Namespace == namespace {
 			c.checkBackendTLSPolicy(p)
 			c.checkIgnoredSettings(p.ObjectMeta)
+		}
+	}
+}
+
+// checkHiddenRules reports the routes in a namespace that hide a protected rule, or have one that is hidden.
+func (c gatewayCheck) checkHiddenRules(namespace string) {
+	type entry struct {
+		route   model.ObjectRef
+		finding model.Finding
+	}
+
+	seen := map[entry]bool{} // a route can be on several listeners, and have both rules
+	for g := range c.Snapshot.GatewayAPI.Gateways.Values() {
+		for route, f := range c.RoutePlan("").HiddenRouteRules(g) {
+			if !seen[entry{route, f}] && (namespace == "" || route.Namespace == namespace) {
+				c.addFinding(f.Code, Doubtful, route.Kind, route.ObjectName, "spec.rules", f.Text, f.Fix)
+			}
+			seen[entry{route, f}] = true
 		}
 	}
 }

@@ -206,6 +206,11 @@ func (c ingressCheck) addIngressNotes(i *model.Ingress, findings model.Findings)
 		switch f.Code {
 		case model.BackendMissing, model.BackendPortMissing, model.BackendInvalid, model.CertificateMissing:
 			include = false // already reported as findings
+		case model.PathHidden:
+			include = false
+			if _, likelyNginx := c.Ingresses().IsNginxCompatible(i); likelyNginx {
+				c.addFinding(f.Code, Doubtful, "Ingress", i.Name, "spec.rules", f.Text, f.Fix)
+			}
 		case model.PathTaken: // in other controllers, paths conflict only within one IngressClass
 			older := c.Snapshot.Ingress(f.Cause.ObjectName)
 			include = include || (older != nil && older.Class == i.Class)

@@ -80,6 +80,18 @@ func (t *trace) sourcesAtProxy() (sources []clientSource) {
 	return []clientSource{unchanged}
 }
 
+// checkGuards applies the checks of the other rules that a request could belong to. Only minato's proxy does that.
+func (t *trace) checkGuards(guards []*table.Rule, servedByMinato bool) {
+	for _, guard := range guards {
+		if !servedByMinato {
+			t.result.Notef("the request could also belong to %s, whose checks only minato would apply", guard.Origin())
+			continue
+		}
+		t.result.Notef("the request must also pass the checks of %s, to which it could belong", guard.Origin())
+		t.checkAccess(guard)
+	}
+}
+
 // checkAccess applies a rule's allowlist and denylist to the client address that the proxies see. It also notes whether
 // clients must log in.
 func (t *trace) checkAccess(rule *table.Rule) {

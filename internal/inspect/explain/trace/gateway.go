@@ -113,6 +113,7 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 		t.checkAccess(match.Rule.Rule)
 	}
 	if match.Rule != nil {
+		t.checkGuards(match.Guards, gt.conditions.IsManaged(g))
 		matched := gt.conditions.API.Route(match.Rule.Source)
 		gt.checkRouteStatus(matched)
 		gt.noteIgnoredLimits(matched)

@@ -156,6 +156,9 @@ func (t *trace) setRequestVerdict(
 	t.checkIngressPathsMeantAsPatterns(plan, match)
 	if match.Rule != nil && !match.RedirectsToHTTPS && !match.DirectResponse && !match.Rule.Passthrough {
 		t.checkAccess(match.Rule)
+		if ing := t.Snapshot.Ingress(match.Rule.Source.ObjectName); ing != nil {
+			t.checkGuards(match.Guards, t.Ingresses().IsServedByMinato(ing))
+		}
 	}
 }
 

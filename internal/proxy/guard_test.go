@@ -1,0 +1,135 @@
+package proxy
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+)
+
+const (
+	stripPrefix = "{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}},"
+	onlyOffice  = "allowlist-source-range: 192.0.2.0/24"
+)
+
+// sayingPath is a backend that responds with the path that it has received.
+func sayingPath(t *testing.T) string {
+	return backend(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.RequestURI) })
+}
+
+// ingressWith is an Ingress for a path of the host x, with the backend app. annotations lack their prefix.
+func ingressWith(name, path string, annotations ...string) string {
+	for i := range annotations {
+		annotations[i] = "nginx.ingress.kubernetes.io/" + annotations[i]
+	}
+	return fmt.Sprintf(`---
+{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s, annotations: {%s}},
+  spec: {ingressClassName: minato, rules: [{host: x, http: {paths: [
+    {path: '%s', pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}
+`, name, strings.Join(annotations, ", "), path)
+}
+
+func startIngresses(t *testing.T, documents ...string) *site {
+	t.Helper()
+	s := startSite(t, nil)
+	class := "---\n{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: minato}, " +
+		"spec: {controller: minato.io/ingress}}\n"
+	s.apply(append(documents, class)...)
+	return s
+}
+
+func TestARuleRewritesOnlyTheReadingThatItMatches(t *testing.T) {
+	rules := ruleWith("/api", stripPrefix+protectedBy("rate")) + ruleWith("/api/admin", protectedBy("office"))
+	others := configMap("rate", "limit-rps: '1000'") + configMap("office", onlyOffice) + serviceAt("app", sayingPath(t))
+
+	s := startRoutes(t, rules, others)
+	begins(t, "the statuses", s.statuses("/api/admin/users /api%2Fx/admin/users /api%2Fitems%2F7 /api/admin;x%2Fy/users"),
+		"403 400 400 403")
+	if _, got := s.send(http.MethodGet, "http://x/api/items%2F7"); got != "/items%2F7" {
+		t.Errorf("the backend gets %s", got)
+	}
+	s.stop()
+
+	// A rule that matches the path as it was sent serves it unchanged.
+	s = startRoutes(t, rules+to("app"), others)
+	if _, got := s.send(http.MethodGet, "http://x/api%2Fx/admin/users"); got != "/api%2Fx/admin/users" {
+		t.Errorf("beside a rule for /, the backend gets %s", got)
+	}
+}
+
+func TestEverySpellingCountsAgainstTheLimitsOfAllItsRules(t *testing.T) {
+	app := serviceAt("app", saying(t, "app"))
+	const fiveRequests = "limit-rpm: '1', limit-burst-multiplier: '4'"
+	for kind, start := range map[string]func() *site{
+		"a route": func() *site {
+			return startRoutes(t, ruleWith("/login", protectedBy("login"))+ruleWith("/", protectedBy("all")), app,
+				configMap("login", twoRequests+", proxy-body-size: '1'"), configMap("all", fiveRequests))
+		},
+		"an Ingress": func() *site {
+			return startIngresses(t, app, ingressWith("all", "/", strings.Split(fiveRequests, ", ")...),
+				ingressWith("login", "/login", append(strings.Split(twoRequests, ", "), "proxy-body-size: '1'")...))
+		},
+	} {
+		s := start()
+		begins(t, kind+": the size of /login", s.postChunked("/login;x", "12"), "413")
+
+		// The first request above and the next one use up /login, and the first four here use up the rule for /.
+		got := s.statuses("/login;jsessionid=1 /login%2F /login /other /other /other")
+		if want := "200 429 429 200 200 429"; strings.ReplaceAll(got, "503", "429") != want {
+			t.Errorf("%s: got %s, want %s", kind, got, want)
+		}
+		s.stop()
+	}
+}
+
+func TestAnExpressionDoesNotOpenTheRuleThatItHides(t *testing.T) {
+	app := serviceAt("app", saying(t, "app"))
+	expression := func(path string) string {
+		return "{matches: [{path: {type: RegularExpression, value: '" + path + "'}}], " + refs("app") + "},"
+	}
+	const paths = "/api /api/users /api;x/users /api/health /other"
+
+	s := startRoutes(t, expression("/(.*)")+expression("/api/health.*")+ruleWith("/api", protectedBy("office")), app,
+		configMap("office", onlyOffice))
+	begins(t, "a route", s.statuses(paths), "403 403 403 200 200")
+	s.stop()
+
+	s = startIngresses(t, app, ingressWith("all", "/(.*)", "use-regex: 'true'"), ingressWith("health", "/api/health"),
+		ingressWith("api", "/api", onlyOffice))
+	begins(t, "an Ingress", s.statuses(paths), "403 403 403 200 200")
+}
+
+func TestAHiddenRuleWithAMissingServiceStopsNoRequests(t *testing.T) {
+	rules := "{matches: [{path: {type: RegularExpression, value: '/.*'}}], " + refs("app") + "}," +
+		"{matches: [{path: {value: /broken}}], " + refs("missing") + "}," +
+		"{matches: [{path: {value: /blocked}}]}," + ruleWith("/closed", protectedBy("missing"))
+	s := startRoutes(t, rules, serviceAt("app", saying(t, "app")))
+	begins(t, "the statuses", s.statuses("/broken /blocked /closed"), "200 500 500")
+}
+
+func TestTheLoginOfAHiddenRuleReplacesTheClientsHeaders(t *testing.T) {
+	auth := backend(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Cookie") != "session=ok" {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+		w.Header().Set("X-User", "ada")
+		w.Header().Set("Set-Cookie", "session=renewed")
+	})
+	app := backend(t, func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintf(w, "%q %q", r.Header.Values("X-User"), r.Header.Get("Authorization"))
+	})
+	login := "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, " +
+		"http: {allowedHeaders: [Cookie], allowedResponseHeaders: [X-User]}}},"
+	rules := "{matches: [{path: {type: RegularExpression, value: '/.*'}}], " + refs("app") + "}," +
+		ruleWith("/api", login+protectedBy("c"))
+	s := startRoutes(t, rules, usersSecret, configMap("c", needsPassword), serviceAt("app", app), serviceAt("auth", auth))
+
+	password := basicHeader("ada:secret")
+	begins(t, "without a password", s.statuses("/api", "Cookie: session=ok"), "401")
+	begins(t, "without a session", s.statuses("/api", password), "401")
+
+	res, got := s.send(http.MethodGet, "http://x/api", password, "Cookie: session=ok", "X-User: root")
+	if got != `["ada"] ""` || res.Header.Get("Set-Cookie") != "session=renewed" {
+		t.Errorf("the backend gets %s, and the client the cookie %q", got, res.Header.Get("Set-Cookie"))
+	}
+}
