@@ -32,9 +32,10 @@ type Ingress struct {
 	DefaultBackend *IngressBackend
 	Rules          []IngressRule
 	TLS            []IngressTLS
-	Addrs          []netip.Addr // the IPs in status.loadBalancer.ingress
-	Hostnames      []string     // the hostnames in status.loadBalancer.ingress
-	Findings       Findings     // warnings for the user about invalid or ignored fields
+	Addrs          []netip.Addr  // the IPs in status.loadBalancer.ingress
+	Hostnames      []string      // the hostnames in status.loadBalancer.ingress
+	yieldedHosts   *yieldedHosts // nil if there are none
+	Findings       Findings      // warnings for the user about invalid or ignored fields
 	// Unparsed keeps the unparsed annotations, because their meaning depends on the class's ingress-nginx settings. It is
 	// nil in the fail-closed version of an Ingress.
 	Unparsed *RawIngress
@@ -68,6 +69,8 @@ type Ingress struct {
 	FromOtherController bool
 	// SharesHosts is true if the Ingress may also use hosts that belong to other namespaces.
 	SharesHosts bool
+	// ExceedsRegexQuota is true if the namespace has no room for the paths that expand as regular expressions.
+	ExceedsRegexQuota bool
 	// NoExternalNames is true if the backends must not be ExternalName Services.
 	NoExternalNames bool
 }
@@ -362,6 +365,9 @@ func (s *Snapshot) SameIngresses(other *Snapshot) bool {
 
 // SetIngress adds i, or replaces the Ingress of the same name. The caller must not change i afterwards.
 func (e *Editor) SetIngress(i *Ingress) { e.snapshot.ingresses = e.snapshot.ingresses.Set(i.Name, i) }
+
+// Ingress returns the named Ingress as it is after the edits so far, or nil.
+func (e *Editor) Ingress(n IngressName) *Ingress { return e.snapshot.Ingress(n) }
 
 // DeleteIngress removes an Ingress.
 func (e *Editor) DeleteIngress(n IngressName) { e.snapshot.ingresses = e.snapshot.ingresses.Delete(n) }

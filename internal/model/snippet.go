@@ -83,6 +83,8 @@ type Regexp interface {
 	// Groups returns the match and its capture groups, or nil if there is no match. It returns an error if matching takes
 	// too long.
 	Groups(text string) ([]string, error)
+	// Work returns how many steps Groups takes for text at most, or 0 if a timeout limits it instead.
+	Work(text string) int
 	// Names returns the names of the capture groups.
 	Names() []string
 }

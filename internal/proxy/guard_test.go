@@ -12,11 +12,6 @@ const (
 	onlyOffice  = "allowlist-source-range: 192.0.2.0/24"
 )
 
-// sayingPath is a backend that responds with the path that it has received.
-func sayingPath(t *testing.T) string {
-	return backend(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.RequestURI) })
-}
-
 // ingressWith is an Ingress for a path of the host x, with the backend app. annotations lack their prefix.
 func ingressWith(name, path string, annotations ...string) string {
 	for i := range annotations {
@@ -35,12 +30,14 @@ func startIngresses(t *testing.T, documents ...string) *site {
 	class := "---\n{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: minato}, " +
 		"spec: {controller: minato.io/ingress}}\n"
 	s.apply(append(documents, class)...)
+	eventually(t, "listening", s.Listening)
 	return s
 }
 
 func TestARuleRewritesOnlyTheReadingThatItMatches(t *testing.T) {
 	rules := ruleWith("/api", stripPrefix+protectedBy("rate")) + ruleWith("/api/admin", protectedBy("office"))
-	others := configMap("rate", "limit-rps: '1000'") + configMap("office", onlyOffice) + serviceAt("app", sayingPath(t))
+	others := configMap("rate", "limit-rps: '1000'") + configMap("office", onlyOffice) +
+		serviceAt("app", sayingPath(t, ""))
 
 	s := startRoutes(t, rules, others)
 	begins(t, "the statuses", s.statuses("/api/admin/users /api%2Fx/admin/users /api%2Fitems%2F7 /api/admin;x%2Fy/users"),

@@ -2,6 +2,7 @@ package route
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"minato/internal/model"
@@ -108,6 +109,47 @@ func BenchmarkNext(b *testing.B) {
 					p.Next(next)
 				}
 			})
+		}
+	}
+}
+
+func TestARequestThatCouldTakeTooLongToMatchIsRejected(t *testing.T) {
+	slow := "(" + strings.Repeat("[ab]{0,400}", 10) + "!)?" // about 8,000 steps
+	expression := func(path string) *model.Ingress {
+		return annotate(newIngress(t, "a", "x Prefix "+path+" web", "x Prefix / rest"), "use-regex", "true")
+	}
+	snippet := func(key, text string) *model.Ingress {
+		return annotate(newIngress(t, "a", "x Prefix / web"), key, fmt.Sprintf(text, slow))
+	}
+	long := strings.Repeat("c", 1500)
+
+	for name, c := range map[string]struct {
+		ing  *model.Ingress
+		want string // for a short path, a long one, a very long one, and a long one with several readings
+	}{
+		"an expression":   {expression("/" + slow), "web web 414 414"},
+		"another prefix":  {expression("/other/" + slow), "rest rest rest rest"},
+		"an ordinary one": {expression("/(.*)"), "web web web web"},
+		"a condition":     {snippet("configuration-snippet", `if ($uri ~ "z%s") { return 404; }`), "web web 500 500"},
+		"a location":      {snippet("server-snippet", `location ~ "z%s" { return 404; }`), "web web 500 500"},
+	} {
+		paths := []string{"/c", "/" + long, "/" + strings.Repeat(long, 10), "/" + long + ";x//y"}
+		if got := answers(t, New(snapshot(c.ing)), strings.Join(paths, " ")); got != c.want {
+			t.Errorf("%s: %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestALongHeaderIsNotMatchedAgainstALargeExpression(t *testing.T) {
+	canary := newIngress(t, "canary", "x Prefix / next")
+	canary.Canary = &model.Canary{Header: "X-New", HeaderPattern: strings.Repeat("[ab]{0,400}", 10) + "!"}
+	p := New(snapshot(newIngress(t, "a", "x Prefix / web"), canary))
+
+	for length, want := range map[int]bool{100: false, 30_000: true} {
+		header := func(string) string { return strings.Repeat("c", length) }
+		req := table.Request{Port: IngressPort(false), Host: "x", Path: table.Path{Normalized: "/"}}
+		if got := p.Lookup(req, header).Rule.IsTooCostly(); got != want {
+			t.Errorf("rejecting a header of %d bytes is %t", length, got)
 		}
 	}
 }

@@ -143,6 +143,9 @@ func (e *GatewayExplanation) explainRequest(
 	case i >= 0:
 		e.Rule = &rules[i]
 		e.applyFilters(listener, u, path)
+	case matched.IsTooCostly():
+		e.Status = 414
+		e.Failure = "the request is too long for the regular expressions of its host"
 	case matched != nil: // Lookup returned a rule that rejects the ambiguous path
 		e.Status = 400
 		e.Failure = "the path is ambiguous"

@@ -57,8 +57,8 @@ func TestBothSidesAreToldOfAHostThatIsTaken(t *testing.T) {
 	if got := problems(p, "a"); got != want {
 		t.Errorf("the owner is told %q", got)
 	}
-	want = "this Ingress gets no requests for host x.example.com, which belongs to namespace default: Ingress default/a is " +
-		"the oldest one with rules for it; choose another host, or let namespaces share hosts with --share-hosts"
+	want = "this Ingress gets no requests for host x.example.com, which belongs to namespace default: Ingress default/a " +
+		"had rules for it first; choose another host, or let namespaces share hosts with --share-hosts"
 	for _, i := range []*model.Ingress{theirs, more} {
 		if got := p.Findings(i.Name).Texts(); len(got) != 1 || got[0] != want {
 			t.Errorf("%s is told %q", i.Name, got)

@@ -41,6 +41,11 @@ func (p *Plan) Findings(name model.IngressName) model.Findings {
 	return slices.Compact(findings)
 }
 
+// LostHosts returns the sorted hosts in the rules of an Ingress that belong to another namespace.
+func (p *Plan) LostHosts(ing *model.Ingress) []string {
+	return p.ClassView(ing.DedicatedClass).ingresses.LostHosts(ing)
+}
+
 // BackendProblem returns why an Ingress cannot use a backend, or nil if it can. The Ingress need not be served.
 func BackendProblem(s *model.Snapshot, ing *model.Ingress, backend model.IngressBackend) *model.Finding {
 	name := ingress.PoolName(ing, backend, model.Upstream{})

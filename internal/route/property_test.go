@@ -85,7 +85,7 @@ func oracle(all []*model.Ingress, host, path string) string {
 
 func oracleOfHost(all []*model.Ingress, is func(string) bool, path string) (service string, known bool) {
 	best, bestLength, fallback := "", -1, "404"
-	owner := ""
+	owner, bestNamespace := "", ""
 	for _, i := range all {
 		if owner == "" && !is("") && slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool { return is(r.Host) }) {
 			owner = i.Name.Namespace
@@ -100,8 +100,11 @@ func oracleOfHost(all []*model.Ingress, is func(string) bool, path string) (serv
 			}
 			here = true
 			for _, p := range r.Paths {
-				if n := oracleMatch(p, path); n > bestLength {
-					best, bestLength = oracleAnswer(i, p.Backend), n
+				switch n := oracleMatch(p, path); {
+				case n > bestLength:
+					best, bestLength, bestNamespace = oracleAnswer(i, p.Backend), n, i.Name.Namespace
+				case n == bestLength && i.Name.Namespace == bestNamespace && i.Protection().IsRequested():
+					best = "503" // a newer Ingress protects a path of its namespace
 				}
 			}
 		}

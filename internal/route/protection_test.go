@@ -179,6 +179,27 @@ func TestEveryKindOfHiddenCheckApplies(t *testing.T) {
 	}
 }
 
+func TestASpellingThatOnlyAProtectedRewriteLeadsToPassesItsChecks(t *testing.T) {
+	p := New(snapshot(newIngress(t, "a", "x Prefix / web", "x Prefix /shop$ shop"),
+		withPassword(rewriting(newIngress(t, "b", "x Prefix /staff/(.*) web"), "/", "1")),
+		rewriting(newIngress(t, "c", "x Prefix /files/(.*) files"), "/", "1"),
+		onlyFor(newIngress(t, "d", "x Prefix /docs docs"), "10.0.0.0/8")))
+
+	// Only /staff/shop leads to the path /shop of web. The other spellings lead where their readings do.
+	got := answers(t, p, "/shop;x /other;x /a%2Fb /files/a%2Fb /files/Icon%0D /files/a;x//b")
+	if want := "web+b web web files files files"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestAHiddenExactPathProtectsOnlyItself(t *testing.T) {
+	p := New(snapshot(rewriting(newIngress(t, "a", "x Prefix /(.*) web"), "/", "1"),
+		withPassword(newIngress(t, "b", "x Exact /api api"))))
+	if got := answers(t, p, "/api /api/x"); got != "web+b web" {
+		t.Errorf("got %s", got)
+	}
+}
+
 func TestAHiddenExceptionStaysOpen(t *testing.T) {
 	p := New(snapshot(rewriting(newIngress(t, "a", "x Prefix /(.*)(.*)(.*) web"), "/", "1"),
 		withPassword(newIngress(t, "b", "x Prefix /api api")), newIngress(t, "c", "x Prefix /api/health api")))
@@ -202,6 +223,13 @@ func TestANewerIngressProtectsThePathOfAnOlderOneOnlyInItsNamespace(t *testing.T
 		if got := answer(t, p, "x/admin"); got != c.want || !p.Findings(newer.Name).Has(model.PathTaken) {
 			t.Errorf("%s: %s, want %s; its owner is told %q", name, got, c.want, p.Findings(newer.Name).Texts())
 		}
+	}
+}
+
+func TestPassthroughDoesNotBypassTheChecksOfANewerIngress(t *testing.T) {
+	p := New(snapshot(passing(newIngress(t, "a", "x Prefix / web")), withPassword(newIngress(t, "b", "x Prefix / other"))))
+	if r := https(p).PassthroughRule("x"); !r.FailsClosed() {
+		t.Errorf("connections get the rule %s", r)
 	}
 }
 

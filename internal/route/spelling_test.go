@@ -212,9 +212,14 @@ func plainPaths(depth int) []string {
 // Whatever backend and path a spelling reaches, it passes all allowlists of some plain request that gets there too.
 func TestNoSpellingReachesWhatOnlyProtectedRulesLeadTo(t *testing.T) {
 	plain := plainPaths(6) // a rule strips up to three names from it, and a spelling has three
+	seeds := uint64(300)
+	if testing.Short() {
+		seeds = 50
+	}
+
 	for _, kind := range []string{"Ingress", "HTTPRoute"} {
 		protectedTargets := 0
-		for seed := range uint64(300) {
+		for seed := range seeds {
 			random := randomRules{rand.New(rand.NewPCG(seed, 0))}
 			documents := random.routes()
 			port := planOf(t, documents).GatewayPort(model.ObjectName{Namespace: "default", Name: "edge"}, 80)

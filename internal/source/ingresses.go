@@ -9,6 +9,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/source/gateway"
 	"minato/internal/source/nginx"
+	"minato/internal/text/regexsize"
 )
 
 // commitIngresses writes the changed Ingresses to e. It does nothing until the Ingresses, IngressClasses and Secrets
@@ -19,7 +20,12 @@ func (j *joiner) commitIngresses(e *model.Editor) {
 	}
 
 	e.SetDefaultCertificate(j.defaultCertificate())
-	for name := range j.takeStaleIngresses() {
+	stale := j.takeStaleIngresses()
+	j.addLateRivals(stale, e)
+
+	before := map[model.IngressName]*model.Ingress{}
+	for name := range stale {
+		before[name] = e.Ingress(name)
 		ing := j.Ingresses.byName[name]
 		if ing != nil {
 			ing = j.joinIngressOrFailClosed(ing)
@@ -29,6 +35,7 @@ func (j *joiner) commitIngresses(e *model.Editor) {
 		}
 		j.takenOverRefs.setIngress(name, ing)
 	}
+	j.markLateHosts(e, before)
 
 	e.SetTakenOverConfigs(j.takenOverConfigs())
 	e.SetClassParameters(j.classParameters())
@@ -45,7 +52,12 @@ func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 	stale := map[model.IngressName]struct{}{}
 	for name, old := range j.Ingresses.takeChanges() {
 		j.ingressRefs.replaceIngress(old, j.Ingresses.byName[name])
+		j.ingressesByHost.replaceIngress(old, j.Ingresses.byName[name])
+		j.chargeRegexQuota(name)
 		stale[name] = struct{}{}
+	}
+	for _, ref := range j.regexQuota.Settle() {
+		stale[ref.ObjectName] = struct{}{}
 	}
 
 	classes := j.IngressClasses.takeChanges()
@@ -85,6 +97,29 @@ func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 		}
 	}
 	return stale
+}
+
+// chargeRegexQuota records what an Ingress that has changed, or was deleted, needs of its namespace's quota. Every path
+// counts, because another Ingress can turn it into a regular expression.
+func (j *joiner) chargeRegexQuota(name model.IngressName) {
+	meta := model.ObjectMeta{Ref: ingressRef(name)}
+	var steps, aliases int
+	if ing := j.Ingresses.byName[name]; ing != nil {
+		meta.Created = ing.Created
+		for _, rule := range ing.Rules {
+			if rule.IsAlias {
+				aliases++
+			}
+			for _, path := range rule.Paths {
+				steps += regexsize.Expansion(path.Path)
+			}
+		}
+	}
+	j.regexQuota.Set(meta, steps*(1+aliases)) // each alias compiles the paths again
+}
+
+func ingressRef(name model.IngressName) model.ObjectRef {
+	return model.ObjectRef{Kind: "Ingress", ObjectName: name}
 }
 
 // hasKey returns a function that reports whether m contains a name.
@@ -148,6 +183,7 @@ func (j *joiner) ingressRefsLoaded() bool {
 func (j *joiner) joinIngress(ing *model.Ingress) *model.Ingress {
 	out := *ing
 	out.SharesHosts = j.Restrictions.ShareHosts
+	out.ExceedsRegexQuota = j.regexQuota.Refuses(ingressRef(ing.Name))
 	if ing.Class == "" {
 		out.Class = j.classForClasslessIngresses()
 	}

@@ -7,6 +7,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/source/gateway"
 	"minato/internal/source/metallb"
+	"minato/internal/source/regexquota"
 	"minato/internal/sys/guard"
 )
 
@@ -28,7 +29,9 @@ type joiner struct {
 
 	gateways          *gateway.Graph
 	ingressRefs       referenceIndex
+	ingressesByHost   hostIndex
 	takenOverRefs     takenOverIndex
+	regexQuota        regexquota.Quota              // of the Ingresses; the routes have their own
 	parametersByClass map[string]*model.ProxyConfig // for each served IngressClass; nil if it has no parameters
 	ingressesSynced   bool                          // all Ingresses and the objects that they refer to are loaded
 
@@ -55,6 +58,7 @@ func newJoiner() joiner {
 		machines:        newMachineIndex(),
 		metalLB:         metallb.NewConfiguration(),
 		ingressRefs:     referenceIndex{},
+		ingressesByHost: hostIndex{},
 		takenOverRefs:   newTakenOverIndex(),
 		gateways:        gateway.NewGraph(),
 		shareIndex:      newShareIndex(),

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -242,12 +243,13 @@ func (w *IngressWriter) writeStatuses(
 				continue
 			}
 		case !want.isEmpty(): // --publish-status-address takes precedence
+			want = w.withLostHosts(want, ing)
 			assigned[ing.Name] = want
 		case decisions[ing.DedicatedClass].keepStatus:
 			assigned[ing.Name] = current
 			continue
 		default:
-			want = decisions[ing.DedicatedClass].status
+			want = w.withLostHosts(decisions[ing.DedicatedClass].status, ing)
 			assigned[ing.Name] = want
 		}
 
@@ -328,6 +330,18 @@ func (w *IngressWriter) writeStatus(ctx context.Context, i *model.Ingress, statu
 	}
 	for _, host := range status.hosts {
 		entries = append(entries, networkingv1.IngressLoadBalancerIngress{Hostname: host})
+	}
+
+	// The only field for problems belongs to an entry, so without an address one is needed for that alone.
+	if len(status.lostHosts) > 0 && len(entries) == 0 {
+		entries = append(entries, networkingv1.IngressLoadBalancerIngress{})
+	}
+	for _, host := range status.lostHosts {
+		entries[0].Ports = append(entries[0].Ports, networkingv1.IngressPortStatus{
+			Port:     int32(routes.DefaultPorts.HTTP),
+			Protocol: corev1.ProtocolTCP,
+			Error:    new(host + model.LostHostSuffix),
+		})
 	}
 
 	list, _ := json.Marshal(entries) // API objects always marshal

@@ -21,16 +21,25 @@ type IngressPods struct {
 type ingressStatus struct {
 	addrs []netip.Addr
 	hosts []string
+	// lostHosts are the hosts of the rules that belong to another namespace. Saving them keeps an older Ingress from
+	// taking them after a restart.
+	lostHosts []string
 }
 
 func statusOf(i *model.Ingress) ingressStatus {
-	return ingressStatus{addrs: i.Addrs, hosts: i.Hostnames}
+	return ingressStatus{addrs: i.Addrs, hosts: i.Hostnames, lostHosts: i.LostHosts()}
 }
 
 func (s ingressStatus) isEmpty() bool { return len(s.addrs)+len(s.hosts) == 0 }
 
 func (s ingressStatus) equal(o ingressStatus) bool {
-	return slices.Equal(s.addrs, o.addrs) && slices.Equal(s.hosts, o.hosts)
+	return slices.Equal(s.addrs, o.addrs) && slices.Equal(s.hosts, o.hosts) && slices.Equal(s.lostHosts, o.lostHosts)
+}
+
+// withLostHosts returns the status for an Ingress with the addresses of status.
+func (w *IngressWriter) withLostHosts(status ingressStatus, ing *model.Ingress) ingressStatus {
+	status.lostHosts = w.plan.LostHosts(ing)
+	return status
 }
 
 // desiredStatus returns the addresses at which the pods are reachable. It follows the rules of ingress-nginx's
@@ -175,7 +184,7 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 				status = podsStatus
 			}
 
-			pause, err := w.enforceStatus(ctx, ing, record, status)
+			pause, err := w.enforceStatus(ctx, ing, record, w.withLostHosts(status, ing))
 			requeueAfter = shorterWait(requeueAfter, pause)
 			errs = append(errs, err)
 		}

@@ -16,6 +16,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/client-go/tools/record"
 
@@ -393,4 +394,36 @@ func TestAnIngressThatChangesToAnotherClassLosesItsAddresses(t *testing.T) {
 	if w.addresses("theirs") != "192.0.2.7" || w.addresses("stays") == "" {
 		t.Errorf("theirs %q, stays %q", w.addresses("theirs"), w.addresses("stays"))
 	}
+}
+
+func TestTheStatusRecordsAHostThatAnotherNamespaceHadFirst(t *testing.T) {
+	withHost := func(namespace, host string, year int) *networkingv1.Ingress {
+		i := newAPIIngress("web", "minato")
+		i.Namespace = namespace
+		i.CreationTimestamp = metav1.Date(year, 1, 1, 0, 0, 0, 0, time.UTC)
+		i.Spec.Rules = []networkingv1.IngressRule{{Host: host}}
+		return i
+	}
+	w := newIngressWorld(t, withHost("default", "other.test", 2020), withHost("shop", "shop.test", 2022))
+	w.eventually("an address", func() bool { return w.addresses("web") != "" })
+	lostHosts := func(namespace string) string {
+		name := model.IngressName{Namespace: namespace, Name: "web"}
+		return strings.Join(w.builder.Current().Ingress(name).LostHosts(), " ")
+	}
+
+	ingresses := w.client.NetworkingV1().Ingresses
+	patch := []byte(`{"spec": {"rules": [{"host": "shop.test"}]}}`)
+	_, err := ingresses("default").Patch(t.Context(), "web", types.MergePatchType, patch, metav1.PatchOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.eventually("the record", func() bool { return lostHosts("default") == "shop.test" })
+	if got := lostHosts("shop"); got != "" {
+		t.Errorf("the owner has lost %s", got)
+	}
+
+	if err := ingresses("shop").Delete(t.Context(), "web", metav1.DeleteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	w.eventually("the record's removal", func() bool { return lostHosts("default") == "" })
 }

@@ -219,7 +219,7 @@ func (h *hostBuilder) addPath(ing *model.Ingress, path model.IngressPath, useReg
 			path.Path, h.describeHost(), problem))
 		// If the rule has access control, keep it although its path is invalid. Otherwise its requests could reach a rule
 		// without access control.
-		if !useRegex && r.Path != "" && r.isProtected() {
+		if !useRegex && r.Path != "" && r.mayReject() {
 			h.add(r)
 		}
 		return

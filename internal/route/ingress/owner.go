@@ -9,7 +9,7 @@ import (
 )
 
 // filterByHostOwner returns the Ingresses that may use the host, and adds findings for the rest. A host belongs to the
-// namespace of the oldest Ingress that has rules for it. Rules without a host are allowed in every namespace.
+// namespace that had rules for it first. Rules without a host are allowed in every namespace.
 func (h *hostBuilder) filterByHostOwner(ingresses []*model.Ingress) []*model.Ingress {
 	owner := findHostOwner(h.key, ingresses)
 	if owner == nil {
@@ -49,21 +49,30 @@ func (h *hostBuilder) addOtherNamespaceCertificate(ing *model.Ingress) {
 }
 
 // findHostOwner returns the oldest Ingress with rules for a host, or nil if there is none. It ignores canaries. An
-// alias counts only if no Ingress names the host directly.
+// Ingress that came after another namespace counts only if no other one is left, and an alias only after these.
 func findHostOwner(key string, ingresses []*model.Ingress) *model.Ingress {
-	// First look for an Ingress with a rule for the host, then for one that has the host as an alias.
-	for _, alias := range []bool{false, true} {
-		namesHost := func(r model.IngressRule) bool { return r.IsAlias == alias && hostKey(r.Host) == key }
-		for _, ing := range ingresses {
-			if isCanary(ing) {
-				continue
-			}
-			if slices.ContainsFunc(ing.Rules, namesHost) || (key == "" && hasRulesForHost(ing, key)) {
-				return ing
-			}
+	host := patternForKey(key).Name
+	var late, alias *model.Ingress
+	for _, ing := range ingresses {
+		switch {
+		case isCanary(ing) || !hasRulesForHost(ing, key):
+		case key != "" && !namesHostDirectly(ing, key):
+			alias = cmp.Or(alias, ing)
+		case ing.YieldsHost(host):
+			late = cmp.Or(late, ing)
+		default:
+			return ing
 		}
 	}
-	return nil
+	return cmp.Or(late, alias)
+}
+
+// LostHosts returns the sorted hosts in the rules of an Ingress that belong to another namespace.
+func (c *Compiled) LostHosts(ing *model.Ingress) []string {
+	return slices.DeleteFunc(ing.ClaimedHosts(), func(host string) bool {
+		report, _ := c.reportsByHost.Get(hostKey(host))
+		return report == nil || !slices.Contains(report.rejectedIngresses, ing.Name)
+	})
 }
 
 // reportRejectedIngress adds findings for an Ingress that may not use the host, and for the host's owner. The owner is
@@ -80,7 +89,7 @@ func (r *hostReport) reportRejectedIngress(ing *model.Ingress) {
 
 	r.rejectedIngresses = append(r.rejectedIngresses, ing.Name)
 	r.addFinding(ing.Name, model.HostTaken.Findingf("this Ingress gets no requests for %s, which belongs to "+
-		"namespace %s: Ingress %s is the oldest one with rules for it; choose another host, or let namespaces share "+
+		"namespace %s: Ingress %s had rules for it first; choose another host, or let namespaces share "+
 		"hosts with --share-hosts", r.describeHost(), r.owner.Namespace, r.owner))
 }
 

@@ -40,12 +40,15 @@ func passthroughRule(root *ruleBuilder, rules []*ruleBuilder) *ruleBuilder {
 
 	// Passthrough connections reach the Service without passing its HTTP rules. Look for access control in those rules
 	// that the connections would bypass.
-	var protection model.UnsupportedProtection
+	var bypassed []*ruleBuilder
 	for _, r := range rules {
-		if r.FirstPool().Service != root.FirstPool().Service {
-			continue
+		if r.FirstPool().Service == root.FirstPool().Service {
+			bypassed = append(append(bypassed, r), r.duplicates...)
 		}
+	}
 
+	var protection model.UnsupportedProtection
+	for _, r := range bypassed {
 		access := r.Policy.Access
 		switch {
 		case r.FailsClosed():

@@ -20,8 +20,8 @@ func (r *ruleBuilder) failClosed(protection model.UnsupportedProtection) {
 	}
 }
 
-// isProtected reports whether the rule's access control or its snippet may reject requests.
-func (r *ruleBuilder) isProtected() bool { return r.RestrictsAccess() || r.Policy.Snippet.MayReject() }
+// mayReject reports whether the rule's access control or its snippet may reject requests.
+func (r *ruleBuilder) mayReject() bool { return r.RestrictsAccess() || r.Policy.Snippet.MayReject() }
 
 // FailClosedFinding explains why the rules of an Ingress with unsupported protection reject all traffic. With
 // passthrough, it speaks of TLS connections instead of requests.

@@ -9,6 +9,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/route/table"
 	"minato/internal/text/pcre"
+	"minato/internal/text/regexsize"
 )
 
 // ruleBuilder holds a table.Rule while it is compiled.
@@ -81,6 +82,7 @@ func (r *ruleBuilder) setPath(path model.IngressPath, useRegex bool) (problem st
 	r.OriginalPath = path.Path
 	r.Type = path.Type
 	if useRegex {
+		r.WasExact = path.Type == model.PathExact && !r.ingress.RequiresRegex(path.Path)
 		r.setRegexPath(r.OriginalPath)
 		return ""
 	}
@@ -101,11 +103,17 @@ func (r *ruleBuilder) setPath(path model.IngressPath, useRegex bool) (problem st
 }
 
 // setRegexPath makes the rule match a regular expression as ingress-nginx does: case-insensitively, and anchored at the
-// start of the path. Regexp is left nil if RE2 does not support the expression.
+// start of the path. Regexp is left nil if RE2 does not support the expression, or if it is too large.
 func (r *ruleBuilder) setRegexPath(expr string) {
 	r.Type = model.PathRegex
 	r.Path = expr
-	r.Regexp, _ = regexp.Compile("(?i)^" + expr)
+	if !r.exceedsRegexQuota() {
+		r.Regexp, _ = regexp.Compile("(?i)^" + expr)
+	}
+}
+
+func (r *ruleBuilder) exceedsRegexQuota() bool {
+	return r.ingress.ExceedsRegexQuota && regexsize.Expansion(r.OriginalPath) > 0
 }
 
 // setBacktrackingRegex compiles the rule's path with the backtracking engine, because package regexp does not support
@@ -114,14 +122,18 @@ func (r *ruleBuilder) setRegexPath(expr string) {
 func (r *ruleBuilder) setBacktrackingRegex(withinLimit bool) (problem string) {
 	// Regexp matches only the literal prefix, so it matches every path that the full expression does.
 	r.Regexp = literalPrefixRegexp(r.OriginalPath)
-	if withinLimit {
+	if withinLimit && !r.exceedsRegexQuota() {
 		if expr, err := pcre.Compile("(?i)^" + r.Path); err == nil {
 			r.BacktrackingRegexp = expr
 			return ""
 		}
 	}
 
-	if !r.isProtected() {
+	switch {
+	case r.mayReject():
+	case r.exceedsRegexQuota():
+		return "it is too large: " + regexsize.QuotaReason
+	default:
 		return fmt.Sprintf("it is not a regular expression that minato supports, or the host has more than %d with "+
 			"look-ahead or back references", pcre.MaxBacktrackingExpressions)
 	}

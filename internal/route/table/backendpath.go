@@ -20,6 +20,7 @@ func (l *Listener) guardBackendPaths(result *Result, req *Request, selector rule
 		return
 	}
 
+	var budget workBudget
 	for i := range rule.Backends {
 		backend := &rule.Backends[i]
 		sent, err := rule.backendPath(backend, req.Path)
@@ -28,30 +29,39 @@ func (l *Listener) guardBackendPaths(result *Result, req *Request, selector rule
 		}
 
 		for _, path := range append([]string{sent.Normalized}, sent.Alternatives...) {
-			// Only another odd spelling leads to a path that still has several readings.
-			isPlain := !strings.ContainsAny(path, "%;") && !strings.Contains(path, "//")
 			leadsThere := func(r reading) bool { return r.leadsTo(backend, path) }
-			if isPlain && !slices.ContainsFunc(readings, leadsThere) {
-				l.guardBackendPath(result, req.Host, selector, backend, path)
+			if isPlainPath(path) && !slices.ContainsFunc(readings, leadsThere) {
+				l.guardBackendPath(result, req.Host, selector, backend, path, &budget)
 			}
 		}
 	}
 }
 
+// isPlainPath reports whether a reading has no further readings. Only such a path says what the rules open, because
+// only odd spellings lead to the others.
+func isPlainPath(path string) bool {
+	return !strings.ContainsAny(path, "%;") && !strings.Contains(path, "//") && !strings.ContainsFunc(path, isUnsafeChar)
+}
+
 // guardBackendPath adds the protected rules of a host that could send path to the Service of backend.
-func (l *Listener) guardBackendPath(result *Result, name string, selector ruleSelector, backend *Backend, path string) {
+func (l *Listener) guardBackendPath(
+	result *Result, name string, selector ruleSelector, backend *Backend, path string, budget *workBudget,
+) {
 	l.Hosts.findMostSpecific(name, func(host *Host) bool {
 		if selector.useNativeVariant {
 			host = cmp.Or(host.NativeVariant, host)
 		}
+		if !budget.spend(host.Rules.costs.work(path, DefaultVariables)) {
+			result.rejectAsAmbiguous(nil)
+			return true
+		}
 
 		for pos, rule := range host.Rules.All() {
-			sendsPath := func(b Backend) bool { return b.hasSameServer(backend) && rule.couldSend(&b, path) }
-			if !slices.ContainsFunc(rule.Backends, sendsPath) {
+			if !rule.couldSend(backend, path) {
 				continue
 			}
 
-			for _, guard := range host.Rules.possibleChecks(pos) {
+			for _, guard := range host.Rules.possibleChecks(pos, budget) {
 				switch {
 				case guard.Policy.Snippet.MayReject(): // a snippet cannot run without a request that matches its rule
 					result.rejectAsAmbiguous(guard)
@@ -98,20 +108,25 @@ func (r *Rule) backendPath(backend *Backend, path Path) (Path, error) {
 	return r.RewritePath(path)
 }
 
-// couldSend reports whether any request could make the rule send path to one of its backends. It may err towards true.
-func (r *Rule) couldSend(backend *Backend, path string) bool {
-	var prefix string
-	switch change := r.pathModifier(backend); {
-	case change != nil:
-		prefix = change.Value
-	case len(r.Rewrite) > 0:
-		prefix = r.Rewrite[0].Literal
-	default:
-		return r.MatchesPath(path)
+// couldSend reports whether any request could make the rule send path to the Service of target. It may err towards
+// true.
+func (r *Rule) couldSend(target *Backend, path string) bool {
+	hasPrefix := func(prefix string) bool {
+		prefix, _ = NormalizeRulePath("/"+prefix, false) // the empty result for an invalid prefix matches every path
+		return strings.HasPrefix(path, prefix)
 	}
 
-	prefix, _ = NormalizeRulePath("/"+prefix, false) // the empty result for an invalid prefix matches every path
-	return strings.HasPrefix(path, prefix)
+	keepsPath := false
+	for _, backend := range r.Backends {
+		switch change := r.pathModifier(&backend); {
+		case !backend.hasSameServer(target):
+		case change == nil && len(r.Rewrite) == 0:
+			keepsPath = true
+		case change == nil && hasPrefix(r.Rewrite[0].Literal), change != nil && hasPrefix(change.Value):
+			return true
+		}
+	}
+	return keepsPath && r.mayMatchPath(path)
 }
 
 // derivesPath reports whether the rule builds the path of a backend or a redirect from the part that it has matched.

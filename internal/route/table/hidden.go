@@ -58,7 +58,8 @@ func (h *Host) guardHiddenRules(result *Result, path string, clientPath Path, va
 		path = snippets.Path.Normalized
 	}
 
-	for _, hidden := range slices.Concat(result.Rule.Duplicates, h.Rules.hiddenBy(winner, path, vars)) {
+	var budget workBudget
+	for _, hidden := range slices.Concat(result.Rule.Duplicates, h.Rules.hiddenBy(winner, path, vars, &budget)) {
 		// The rule's snippet may reject the request too. Run it on a host in which nothing hides the rule.
 		if hidden.Policy.Snippet.DependsOnRequest() {
 			alone := Host{Rules: NewRules(hidden)}
@@ -72,7 +73,7 @@ func (h *Host) guardHiddenRules(result *Result, path string, clientPath Path, va
 }
 
 // hiddenBy returns the protected rules that winner hides for a request. winner may be nil.
-func (r Rules) hiddenBy(winner *Rule, path string, vars Variables) (hidden []*Rule) {
+func (r Rules) hiddenBy(winner *Rule, path string, vars Variables, budget *workBudget) (hidden []*Rule) {
 	if r.hiding == nil || winner == nil || winner.Type != model.PathRegex {
 		return nil
 	}
@@ -87,8 +88,8 @@ func (r Rules) hiddenBy(winner *Rule, path string, vars Variables) (hidden []*Ru
 	matched := append(make([]int, 0, 4), start)
 	for pos := start + 1; pos < len(candidates); pos++ {
 		rule := candidates[pos]
-		isException := func(earlier int) bool { return r.isBelow(earlier, pos) }
-		if rule.YieldsToRegex || !rule.Matches(path, vars) || slices.ContainsFunc(matched, isException) {
+		isException := func(earlier int) bool { return r.isBelow(earlier, pos, budget) }
+		if !rule.claims(path, vars) || slices.ContainsFunc(matched, isException) {
 			continue
 		}
 
@@ -104,8 +105,16 @@ func (r Rules) hiddenBy(winner *Rule, path string, vars Variables) (hidden []*Ru
 	return hidden
 }
 
+// claims reports whether the rule's checks are meant for a request, even if a regular expression takes it.
+func (r *Rule) claims(path string, vars Variables) bool {
+	if r.YieldsToRegex || (r.WasExact && !strings.EqualFold(path, r.OriginalPath)) {
+		return false
+	}
+	return r.Matches(path, vars)
+}
+
 // possibleChecks returns the rule at a position, and all rules whose checks could apply to some of its requests.
-func (r Rules) possibleChecks(pos int) []*Rule {
+func (r Rules) possibleChecks(pos int, budget *workBudget) []*Rule {
 	winner := r.ordered[pos]
 	rules := append([]*Rule{winner}, winner.Duplicates...)
 	if r.hiding == nil || winner.Type != model.PathRegex {
@@ -113,7 +122,13 @@ func (r Rules) possibleChecks(pos int) []*Rule {
 	}
 
 	for later := pos + 1; later < len(r.hiding.samples); later++ {
-		if rule := r.ordered[later]; !rule.YieldsToRegex && !r.isBelow(pos, later) {
+		rule := r.ordered[later]
+		prefix := rule.Path
+		if rule.Type == model.PathRegex {
+			prefix = r.costs.paths[later].Prefix
+		}
+
+		if !rule.YieldsToRegex && !r.costs.paths[pos].Excludes(prefix) && !r.isBelow(pos, later, budget) {
 			rules = append(append(rules, rule), rule.Duplicates...)
 		}
 	}
@@ -121,16 +136,27 @@ func (r Rules) possibleChecks(pos int) []*Rule {
 }
 
 // isBelow reports whether the rule at position inner matches only a part of the rule at position outer. Whether one
-// expression contains another is too expensive to decide, so it compares their typical paths.
-func (r Rules) isBelow(inner, outer int) bool {
-	a, b := r.ordered[inner], r.ordered[outer]
-	if !slices.ContainsFunc(r.hiding.samples[inner], b.MatchesPath) {
+// expression contains another is too expensive to decide, so it compares their typical paths. If even that exceeds the
+// budget, the answer is no, so that the checks of outer apply.
+func (r Rules) isBelow(inner, outer int, budget *workBudget) bool {
+	matchesSampleOf := func(pos, other int) bool {
+		return slices.ContainsFunc(r.hiding.samples[other], func(sample string) bool {
+			return r.matchesWithin(budget, pos, sample)
+		})
+	}
+	if !matchesSampleOf(outer, inner) {
 		return false
 	}
 
 	// Conditions and look-aheads narrow a rule in ways that its typical paths do not show.
+	a, b := r.ordered[inner], r.ordered[outer]
 	isNarrowed := len(a.Conditions) > len(b.Conditions) || a.BacktrackingRegexp != nil
-	return isNarrowed || !slices.ContainsFunc(r.hiding.samples[outer], a.MatchesPath)
+	return isNarrowed || (!matchesSampleOf(inner, outer) && budget.spend(0))
+}
+
+// matchesWithin reports whether the rule at a position may match path. It is false if the budget is used up.
+func (r Rules) matchesWithin(budget *workBudget, pos int, path string) bool {
+	return budget.spend(1+r.costs.paths[pos].Work(path)) && r.ordered[pos].mayMatchPath(path)
 }
 
 // HiddenRule is a protected rule that loses requests to a regular expression.
@@ -140,7 +166,7 @@ type HiddenRule struct {
 }
 
 // FindHidden returns the rules that have checks which the regular expression that hides them lacks. It ignores
-// backtracking expressions, whose timeouts would slow down planning.
+// backtracking expressions and stops after maxMatchWork, so that no host can slow down planning.
 func FindHidden(ordered []*Rule) (found []HiddenRule) {
 	backtracks := func(r *Rule) bool { return r.BacktrackingRegexp != nil }
 	r := NewRules(slices.DeleteFunc(slices.Clone(ordered), backtracks)...)
@@ -148,12 +174,13 @@ func FindHidden(ordered []*Rule) (found []HiddenRule) {
 		return nil
 	}
 
+	var budget workBudget
 	for pos, rule := range r.ordered[:len(r.hiding.samples)] {
 		if rule.YieldsToRegex || !rule.IsProtected() {
 			continue
 		}
-		for winner := range pos {
-			if path, ok := r.findHiddenPath(winner, pos); ok {
+		for winner := 0; winner < pos && budget.spend(1); winner++ {
+			if path, ok := r.findHiddenPath(winner, pos, &budget); ok {
 				found = append(found, HiddenRule{Rule: rule, Winner: r.ordered[winner], Path: path})
 				break
 			}
@@ -163,7 +190,7 @@ func FindHidden(ordered []*Rule) (found []HiddenRule) {
 }
 
 // findHiddenPath looks for a path that the rule at position winner takes from the rule at position protected.
-func (r Rules) findHiddenPath(winner, protected int) (path string, ok bool) {
+func (r Rules) findHiddenPath(winner, protected int, budget *workBudget) (path string, ok bool) {
 	a, b := r.ordered[winner], r.ordered[protected]
 	if a.Type != model.PathRegex || a.hasSameChecks(b) || (a.covers(b) && !b.Policy.Snippet.MayReject()) {
 		return "", false
@@ -187,7 +214,10 @@ func (r Rules) findHiddenPath(winner, protected int) (path string, ok bool) {
 		return DefaultVariables(name)
 	}
 	for _, path := range paths {
-		if a.MatchesPath(path) && r.FirstMatch(path, vars) == a && slices.Contains(r.hiddenBy(a, path, vars), b) {
+		if !r.matchesWithin(budget, winner, path) || !budget.spend(r.costs.work(path, vars)) {
+			continue
+		}
+		if r.FirstMatch(path, vars) == a && slices.Contains(r.hiddenBy(a, path, vars, budget), b) {
 			return strings.TrimSuffix(path, arbitrarySubpath[1:]), true
 		}
 	}

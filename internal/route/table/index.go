@@ -11,6 +11,7 @@ import (
 type Rules struct {
 	ordered []*Rule
 	index   *pathIndex   // nil if there are so few rules that trying all of them is faster
+	costs   *costIndex   // nil if no rule has a regular expression
 	hiding  *hidingIndex // nil unless a regular expression comes before a protected rule
 }
 
@@ -26,7 +27,12 @@ const maxUnindexedRules = 8
 
 // NewRules returns a list of the given rules, in the given order. The caller must not modify them afterwards.
 func NewRules(ordered ...*Rule) Rules {
-	return Rules{ordered: ordered, index: newPathIndex(ordered), hiding: newHidingIndex(ordered)}
+	return Rules{
+		ordered: ordered,
+		index:   newPathIndex(ordered),
+		costs:   newCostIndex(ordered),
+		hiding:  newHidingIndex(ordered),
+	}
 }
 
 func newPathIndex(ordered []*Rule) *pathIndex {

@@ -15,7 +15,9 @@ type destination struct {
 
 // findDestination chooses between the location blocks of a snippet and the rule that matches path, which may be nil.
 // As in nginx, an exact path wins, then the first matching regular expression, then the longest prefix.
-func findDestination(locations []model.SnippetLocation, rule *Rule, path string) (destination, error) {
+func (r *snippetRunner) findDestination(
+	locations []model.SnippetLocation, rule *Rule, path string,
+) (destination, error) {
 	exact, longest, withSlash := matchLiteralLocations(locations, path)
 	if exact != nil {
 		return destination{location: exact}, nil
@@ -55,6 +57,10 @@ func findDestination(locations []model.SnippetLocation, rule *Rule, path string)
 		if loc.Type != model.PathRegex || (loc.AfterRuleRegexes && ruleIsRegex) {
 			continue
 		}
+		if !r.budget.spend(loc.Pattern.Work(path) * r.readings()) {
+			return destination{}, errSnippetLimit
+		}
+
 		groups, err := loc.Pattern.Groups(path)
 		if groups != nil || err != nil {
 			return destination{location: loc}, err

@@ -179,6 +179,11 @@ func (l *Listener) matchPath(req *Request, path string, selector ruleSelector, v
 			result.partitionNamespace = host.OwnerNamespace
 		}
 
+		if host.Rules.costs.exceeds(req, path, vars) {
+			result.Rule = host.Rules.ordered[0].rejectionRule(tooCostlyResponse)
+			return true
+		}
+
 		result.Rule = host.Rules.FirstMatch(path, vars)
 		// TLS may also be configured on a more specific host that had no matching rule, so check all hosts visited so far.
 		result.hasTLS = slices.ContainsFunc(tlsEntries, func(t *TLSEntry) bool {

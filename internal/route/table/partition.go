@@ -13,17 +13,21 @@ func (h *Host) selectPartition(namespace string, req *Request, path string, vars
 	}
 
 	if req.Path.HasUnsafeEscapes {
-		return h.partitionFor(path, vars)
+		return h.partitionFor(req, path, vars)
 	}
-	return h.partitionFor(req.Path.Normalized, vars)
+	return h.partitionFor(req, req.Path.Normalized, vars)
 }
 
 // partitionFor returns the rules of the namespace that has the best match for path. If no rule matches, it prefers the
 // first namespace with a server snippet, which may still answer the request.
-func (h *Host) partitionFor(path string, vars Variables) *Host {
+func (h *Host) partitionFor(req *Request, path string, vars Variables) *Host {
 	chosen := h.NamespacePartitions[0]
 	var best *Rule
 	for _, partition := range h.NamespacePartitions {
+		if partition.Rules.costs.exceeds(req, path, vars) {
+			continue // one namespace's expressions must not reject the requests of the others
+		}
+
 		rule := partition.Rules.FirstMatch(path, vars)
 		outranksBest := rule != nil && (best == nil || rule.Rank.ComparePartitions(best.Rank) > 0)
 		isFirstWithSnippet := best == nil && chosen.ServerBlock == nil && partition.ServerBlock != nil

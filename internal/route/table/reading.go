@@ -39,7 +39,9 @@ func (l *Listener) checkAlternativePaths(result *Result, req *Request, selector 
 	readings := []reading{first}
 	for _, path := range req.Path.Alternatives {
 		other := l.matchPath(req, path, selector, vars)
-		readings = append(readings, reading{path, other.Rule})
+		if isPlainPath(path) {
+			readings = append(readings, reading{path, other.Rule})
+		}
 		if !req.Path.HasUnsafeEscapes {
 			// A rewrite works on the normalized path, so a rule that matches only another reading cannot apply one.
 			mayServe := other.Rule != nil && !other.Rule.derivesPath()

@@ -23,6 +23,9 @@ type Rule struct {
 	// YieldsToRegex is true if the rule's checks do not apply to requests that a regular expression takes from it. That
 	// is so if no user wrote its path, or if it blocks requests only because its backends are missing.
 	YieldsToRegex bool
+	// WasExact is true if OriginalPath was an exact path until another rule turned the host's paths into regular
+	// expressions. The rule then also gets longer paths, but its checks are not meant for them.
+	WasExact bool
 	// Duplicates are protected rules with the same match, which have lost to this one. Their checks apply too.
 	Duplicates []*Rule
 	// Passthrough is true if the rule forwards whole TLS connections instead of requests.

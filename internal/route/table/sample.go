@@ -12,13 +12,18 @@ const (
 	arbitraryChar    = '!'    // stands for any character; rules hardly ever name it
 	arbitrarySubpath = "/!/!" // stands for everything below a path
 	maxSamples       = 8
+	maxSampleLength  = 256
 )
 
-// samplePaths returns a few typical paths of the match. Each is as general as possible, so "/api" gives "/api/!/!".
-func (m *Match) samplePaths() []string {
-	roots := []string{m.Path}
-	if m.Type == model.PathRegex {
-		tree, _ := syntax.Parse(m.Regexp.String(), syntax.Perl) // it has been compiled, so it is valid
+// samplePaths returns a few typical paths of the rule. Each is as general as possible, so "/api" gives "/api/!/!".
+func (r *Rule) samplePaths() []string {
+	if r.WasExact {
+		return []string{r.OriginalPath}
+	}
+
+	roots := []string{r.Path}
+	if r.Type == model.PathRegex {
+		tree, _ := syntax.Parse(r.Regexp.String(), syntax.Perl) // it has been compiled, so it is valid
 		roots = sampleMatches(tree)
 	}
 
@@ -26,7 +31,10 @@ func (m *Match) samplePaths() []string {
 	for _, root := range roots {
 		sample := "/" + strings.TrimPrefix(root, "/")
 		subpath := strings.TrimSuffix(sample, "/") + arbitrarySubpath
-		if m.mayMatchPath(subpath) {
+		if len(sample) > maxSampleLength {
+			continue
+		}
+		if r.mayMatchPath(subpath) {
 			sample = subpath
 		}
 		if !slices.Contains(samples, sample) {
@@ -79,7 +87,8 @@ func sampleMatches(node *syntax.Regexp) []string {
 func concatSamples(heads, tails []string) (samples []string) {
 	for _, tail := range tails {
 		for _, head := range heads {
-			samples = append(samples, head+tail)
+			sample := head + tail
+			samples = append(samples, sample[:min(len(sample), maxSampleLength+1)]) // samplePaths drops such a sample
 		}
 	}
 	return samples[:min(len(samples), maxSamples)]

@@ -116,7 +116,10 @@ func (r *snippetRunner) run(vars Variables) (*Rule, error) {
 // checks how else a backend may interpret the new path, because Lookup does that only for the client's path.
 func (r *snippetRunner) searchLocation(vars Variables, locations []model.SnippetLocation) (destination, error) {
 	find := func(path string) (destination, error) {
-		return findDestination(locations, r.host.Rules.FirstMatch(path, vars), path)
+		if !r.budget.spend(r.host.Rules.costs.work(path, vars) * r.readings()) {
+			return destination{}, errSnippetLimit
+		}
+		return r.findDestination(locations, r.host.Rules.FirstMatch(path, vars), path)
 	}
 
 	dest, err := find(r.Path.Normalized)
@@ -165,7 +168,7 @@ func (r *snippetRunner) runRule(vars Variables) (*Rule, error) {
 	settings.ProxyPassHeaders = nil
 
 	// A matching location inside the snippet handles the request instead of the snippet's own steps.
-	nested, err := findDestination(snippet.Locations, nil, r.Path.Normalized)
+	nested, err := r.findDestination(snippet.Locations, nil, r.Path.Normalized)
 	if err != nil {
 		return nil, err
 	}
@@ -318,7 +321,7 @@ func (r *snippetRunner) runLocation(
 		}
 	}
 
-	nested, err := findDestination(loc.Locations, nil, r.Path.Normalized)
+	nested, err := r.findDestination(loc.Locations, nil, r.Path.Normalized)
 	if err != nil {
 		return nil, err
 	}

@@ -95,6 +95,7 @@ type snippetRunner struct {
 	clientPath  Path  // the path before any rewrite
 
 	expander            model.Expander
+	budget              workBudget // of the regular expressions
 	rewriteCount        int
 	needsLocationSearch bool                  // a rewrite requires a new location search
 	lastTrueIf          *model.Snippet        // body of the last "if" whose condition was true
@@ -221,10 +222,17 @@ const textIsPath = true
 
 // matchAndCapture reports whether text matches pattern, and replaces the stored capture groups.
 func (r *snippetRunner) matchAndCapture(pattern model.Regexp, text string, isPath bool) (bool, error) {
+	if !r.budget.spend(pattern.Work(text) * r.readings()) {
+		return false, errSnippetLimit
+	}
+
 	groups, err := pattern.Groups(text)
 	r.storeGroups(groups, pattern.Names(), isPath)
 	return groups != nil, err
 }
+
+// readings returns how often the snippets run for one request.
+func (r *snippetRunner) readings() int { return 1 + len(r.clientPath.Alternatives) }
 
 // storeGroups makes capture groups available as $1 to $9, and named groups as variables.
 func (r *snippetRunner) storeGroups(groups, names []string, isPath bool) {

@@ -24,6 +24,7 @@
 //	guard.go       combines the checks of all rules that a request could belong to
 //	reading.go     finds these rules for other readings of a path (backendpath.go: also of the backend's path)
 //	hidden.go      finds the protected rules behind a regular expression (sample.go builds example paths)
+//	cost.go        rejects requests that would take too long to match
 //	path.go        normalizes paths (altpaths.go lists how backends may interpret them differently)
 //	map.go         an immutable hash map
 package table

@@ -51,10 +51,11 @@ func (j *resolveJob) adjustAttachedRouteCounts(listeners []model.ListenerRef, de
 // resolveRoute attaches the route to its parents and resolves its backends. It also returns the dependency groups that
 // the route belongs to.
 func (j *resolveJob) resolveRoute() (*model.Route, []model.ObjectRef) {
+	admitted := j.admittedRoute()
 	route := &model.Route{
 		ObjectMeta: j.spec.ObjectMeta,
 		Hostnames:  j.route.hostnames,
-		Rules:      j.route.rules,
+		Rules:      admitted.rules,
 		Parents:    make([]model.RouteParent, len(j.route.parents)),
 	}
 
@@ -68,14 +69,14 @@ func (j *resolveJob) resolveRoute() (*model.Route, []model.ObjectRef) {
 	isMinatoParent := func(p model.RouteParent) bool { return isMinatoGateway(j.snapshot.Gateway(p.Gateway)) }
 	j.isForOtherController = j.AnalyzeAllGateways && !slices.ContainsFunc(route.Parents, isMinatoParent)
 
-	routeFindings := ptr.Deref(j.route.findings, findings{})
+	routeFindings := ptr.Deref(admitted.findings, findings{})
 	// Clip the slice, so that the resolver's appends cannot modify the findings stored with the route.
 	resolver.unresolvedRefs = slices.Clip(routeFindings.unresolvedRefs)
 	route.Rules = resolver.resolveRules(route.Rules)
 	routeFindings.ignoredSettings = slices.Concat(routeFindings.ignoredSettings, resolver.ignoredSettings)
-	j.failRestrictedRules(route, &routeFindings)
-	if reflect.DeepEqual(route.Rules, j.route.rules) {
-		route.Rules = j.route.rules // keep only one copy in memory
+	j.failRestrictedRules(route, admitted, &routeFindings)
+	if reflect.DeepEqual(route.Rules, admitted.rules) {
+		route.Rules = admitted.rules // keep only one copy in memory
 	}
 
 	for i := range route.Parents {

@@ -10,6 +10,7 @@
 //
 //	object.go     lists the kinds and converts an object; status.go reads its status
 //	rule.go       reads the rules of routes, with match.go, filter.go and session.go
+//	regexquota.go reads a route again if its namespace has room for its regular expressions
 //	graph.go      tracks dependencies and resolves stale objects again
 //	reference.go  looks up ReferenceGrants, certificates and CAs
 //	gateway.go    resolves GatewayClasses, Gateways and ListenerSets

@@ -47,6 +47,7 @@ func (o *Object) FailClosed() *Object {
 func closeRules(route routeSpec) *routeSpec {
 	route.rules = model.QuarantinedRules(route.rules)
 	route.findings = new(findings)
+	route.expanding = nil
 	for i := range route.rules {
 		rule := &route.rules[i]
 		failure := problemf(v1.RouteReasonUnsupportedValue, "%s", rule.Problem)

@@ -11,6 +11,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source/nginx"
+	"minato/internal/source/regexquota"
 	"minato/internal/sys/guard"
 )
 
@@ -61,6 +62,7 @@ type Graph struct {
 	staleByPhase    [numPhases]map[*vertex]struct{}
 	unreadableKinds []string // third-party policy kinds that RBAC does not let minato read
 	interned        internedRouteValues
+	regexQuota      regexquota.Quota
 
 	changedStatuses map[model.ObjectRef]*model.ReportedStatus // since the last Commit; nil means deleted
 	changedWatches  map[model.ObjectRef]struct{}              // the objects to check; see markUsageChanged
@@ -161,6 +163,10 @@ func (g *Graph) Set(ref model.ObjectRef, obj *Object) {
 			g.invalidateAll(v.groups) // the object has changed, even if it stays in the same groups
 			g.setGroups(v, groups...)
 		}
+	}
+
+	if v.route != nil {
+		g.chargeRegexQuota(v)
 	}
 
 	// ListenerSets, ReferenceGrants and third-party policies are not resolved themselves. Only the objects that depend on
@@ -268,6 +274,10 @@ func (g *Graph) setGroups(v *vertex, groups ...model.ObjectRef) {
 
 // Commit resolves all stale objects, and updates out with the results that have changed.
 func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
+	for _, ref := range g.regexQuota.Settle() {
+		g.markStale(g.objects[ref])
+	}
+
 	for phase := 0; phase < numPhases; phase++ {
 		stale := g.staleByPhase[phase]
 		g.staleByPhase[phase] = nil

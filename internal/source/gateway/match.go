@@ -187,6 +187,13 @@ func (r *ruleReader) compileRegex(name, expression string) *regexp.Regexp {
 		return nil
 	}
 
+	expansion := regexsize.Expansion(expression)
+	r.regexExpansion += expansion
+	if expansion > 0 && !r.isWithinQuota {
+		r.failUnsupported("a regular expression is too large: %s", regexsize.QuotaReason)
+		return nil
+	}
+
 	// Validate the expression before wrapping it in parentheses, which would make the invalid "a)|(b" valid.
 	compiled, err := regexp.Compile(expression)
 	if err == nil {

@@ -125,7 +125,8 @@ func Convert(u *unstructured.Unstructured, restrictsAccess func(key, value strin
 	case model.KindBackendTLSPolicy:
 		s.policy, err = decodeSpec[v1.BackendTLSPolicySpec](u, s)
 	default:
-		s.route, err = readRoute(u, s)
+		const isWithinQuota = false // only the Graph knows the other routes of the namespace
+		s.route, err = readRoute(u, s, isWithinQuota)
 	}
 
 	if s.gateway != nil || s.listenerSet != nil {

@@ -212,7 +212,7 @@ func sortedUnion(lists ...[]string) []string {
 
 // failRestrictedRules makes the route's rules fail closed if they have a restriction that minato cannot enforce. It
 // adds the failed rules and the ignored policies to routeFindings.
-func (j *resolveJob) failRestrictedRules(route *model.Route, routeFindings *findings) {
+func (j *resolveJob) failRestrictedRules(route *model.Route, spec *routeSpec, routeFindings *findings) {
 	restricted := j.findRestrictions(j.spec)
 	restricted.recordLimits(&route.ObjectMeta)
 	for _, title := range restricted.describeIgnored() {
@@ -231,7 +231,7 @@ func (j *resolveJob) failRestrictedRules(route *model.Route, routeFindings *find
 		// Add the widened forms of the rule's invalid matches. Requests that those matches were meant to protect then fail
 		// here, instead of reaching another rule.
 		rule.Matches = slices.Concat(rule.Matches, routeFindings.widenedMatches[i])
-		if j.route.rules[i].Problem == "" { // a rule that was already invalid keeps its first problem
+		if spec.rules[i].Problem == "" { // a rule that was already invalid keeps its first problem
 			rule.Problem = failure.message
 			dropped := ruleProblem(i, rule, failure)
 			routeFindings.droppedRules = append(slices.Clip(routeFindings.droppedRules), *dropped)

@@ -18,7 +18,8 @@ type routeSpec struct {
 	parents   []model.ParentRef
 	hostnames []string
 	rules     []model.RouteRule
-	findings  *findings // nil if there are none
+	findings  *findings       // nil if there are none
+	expanding *expandingRoute // nil unless the rules lack expressions that need the namespace's quota
 }
 
 // findings lists the parts of a route that minato cannot apply.
@@ -34,11 +35,13 @@ type findings struct {
 // ruleReader converts the rules of one route and collects their problems.
 type ruleReader struct {
 	findings
-	route       model.ObjectRef
-	ruleIndex   int                 // index of the current rule
-	regexSize   int                 // estimated size of the route's regular expressions so far
-	failure     *problem            // first failure of the current rule
-	authBackend *model.RouteBackend // auth server of the current rule's ExternalAuth filter
+	route          model.ObjectRef
+	ruleIndex      int                 // index of the current rule
+	regexSize      int                 // estimated size of the route's regular expressions so far
+	regexExpansion int                 // the part of regexSize that counts against the namespace's quota
+	isWithinQuota  bool                // expressions that expand may be compiled
+	failure        *problem            // first failure of the current rule
+	authBackend    *model.RouteBackend // auth server of the current rule's ExternalAuth filter
 }
 
 // failRule marks the current rule as failed. Only its first failure is reported.
@@ -50,9 +53,10 @@ func (r *ruleReader) failUnsupported(format string, args ...any) {
 	r.failRule(problemf(v1.RouteReasonUnsupportedValue, format, args...))
 }
 
-// readRoute converts the spec of a route of any kind. It records unknown fields in s.
-func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
-	r := &ruleReader{route: s.Ref}
+// readRoute converts the spec of a route of any kind. It records unknown fields in s. Unless isWithinQuota is set, the
+// rules with regular expressions that expand fail.
+func readRoute(u *unstructured.Unstructured, s *spec, isWithinQuota bool) (*routeSpec, error) {
+	r := &ruleReader{route: s.Ref, isWithinQuota: isWithinQuota}
 	r.recordKongAnnotations(u.GetAnnotations())
 
 	route := new(routeSpec)
@@ -104,6 +108,9 @@ func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
 	}
 	if len(r.droppedRules)+len(r.unresolvedRefs)+len(r.ignoredSettings) > 0 {
 		route.findings = new(r.findings)
+	}
+	if r.regexExpansion > 0 && !isWithinQuota {
+		route.expanding = newExpandingRoute(u, r.regexExpansion)
 	}
 	return route, nil
 }

@@ -63,6 +63,11 @@ func Convert(api *networkingv1.Ingress) *model.Ingress {
 		if status.Hostname != "" {
 			out.Hostnames = append(out.Hostnames, status.Hostname)
 		}
+		for _, port := range status.Ports {
+			if host, ok := strings.CutSuffix(ptr.Deref(port.Error, ""), model.LostHostSuffix); ok {
+				out.AddLostHost(host)
+			}
+		}
 	}
 
 	// No minato annotation changes how an Ingress is converted, so parse them only to report mistakes.

@@ -73,7 +73,7 @@ func (r *reader) readCanary() {
 	}
 
 	// An invalid pattern turns off routing by header. The cookie and the weight still apply.
-	if _, err := regexp.Compile(canary.HeaderPattern); err != nil {
+	if _, err := compileAnnotationRegex(canary.HeaderPattern); err != nil {
 		r.reportProblem("canary-by-header-pattern", "%s", redact.ParseError(err))
 		canary.Header = ""
 		canary.HeaderPattern = ""

@@ -57,6 +57,7 @@ type compiler struct {
 	unneededDirectives     []string // skipped directives that make no difference in minato
 	unsupportedDirectives  []string // skipped directives whose absence users may notice
 	regexSize              int
+	regexExpansion         int
 	numBacktrackingRegexes int
 	numDirectives          int
 	proxyPasses            []*model.ProxyPass
@@ -224,11 +225,22 @@ func (c *compiler) compileDirective(block *model.Snippet, d nginxconf.Directive,
 	return nil
 }
 
+var errRegexTooLarge = errors.New("its regular expressions are too large")
+
+// compileAnnotationRegex compiles the only expression of an annotation, unless it expands too much.
+func compileAnnotationRegex(expr string) (*regexp.Regexp, error) {
+	if regexsize.Expansion(expr) > regexsize.MaxAnnotationExpansion {
+		return nil, errRegexTooLarge
+	}
+	return regexp.Compile(expr)
+}
+
 // compileRegex compiles a PCRE expression. It enforces the snippet's limits on total size and on backtracking.
 func (c *compiler) compileRegex(expr string, ignoreCase bool) (*pcre.Regexp, error) {
 	c.regexSize += regexsize.Estimate(expr)
-	if c.regexSize > regexsize.MaxPerObject/5 {
-		return nil, errors.New("its regular expressions are too large")
+	c.regexExpansion += regexsize.Expansion(expr)
+	if c.regexSize > regexsize.MaxPerObject/5 || c.regexExpansion > regexsize.MaxAnnotationExpansion {
+		return nil, errRegexTooLarge
 	}
 
 	if ignoreCase {

@@ -85,7 +85,7 @@ func (r *reader) parseReplacement(text string, isDomain bool) (*model.Replacemen
 		if ignoreCase || isDomain {
 			expr = "(?i)" + expr
 		}
-		replacement.Pattern, err = regexp.Compile(expr)
+		replacement.Pattern, err = compileAnnotationRegex(expr)
 	} else {
 		if isDomain {
 			from = strings.TrimPrefix(from, ".")

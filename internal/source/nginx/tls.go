@@ -81,7 +81,7 @@ func (r *reader) readClientAuth() *model.ClientAuth {
 	auth.ErrorPage = r.readClientAuthErrorPage()
 
 	if subject := r.getString("auth-tls-match-cn"); subject != "" {
-		pattern, err := regexp.Compile(subject)
+		pattern, err := compileAnnotationRegex(subject)
 		if err != nil || !strings.HasPrefix(subject, "CN=") {
 			r.failHostsClosed("auth-tls-match-cn", `it is not a regular expression that begins with "CN="`)
 		}

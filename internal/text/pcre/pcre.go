@@ -11,6 +11,7 @@ import (
 	"github.com/dlclark/regexp2/v2"
 
 	"minato/internal/sys/guard"
+	"minato/internal/text/regexsize"
 )
 
 const (
@@ -36,12 +37,13 @@ type Regexp struct {
 	re2          *regexp.Regexp
 	backtracking *regexp2.Regexp
 	names        []string
+	cost         regexsize.Cost // zero for the backtracking matcher, which has a timeout instead
 }
 
 // Compile compiles an expression with package regexp if possible, and otherwise with the backtracking matcher regexp2.
 func Compile(expression string) (*Regexp, error) {
 	if linear, err := regexp.Compile(expression); err == nil {
-		return &Regexp{re2: linear, names: linear.SubexpNames()}, nil
+		return &Regexp{re2: linear, names: linear.SubexpNames(), cost: regexsize.CostOf(expression)}, nil
 	}
 
 	// Reject syntax that regexp2 would read differently from nginx. Escaped backslashes are masked first, so that `\\K` is
@@ -76,6 +78,9 @@ func (r *Regexp) Backtracks() bool { return r.backtracking != nil }
 
 // Names returns the name of each capture group, or "" for an unnamed one.
 func (r *Regexp) Names() []string { return r.names }
+
+// Work returns how many steps Groups takes for text at most, or 0 if a timeout limits it instead.
+func (r *Regexp) Work(text string) int { return r.cost.Work(text) }
 
 // Groups returns the first match in text, followed by its capture groups. It returns nil if there is no match.
 func (r *Regexp) Groups(text string) ([]string, error) {

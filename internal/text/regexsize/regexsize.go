@@ -10,6 +10,17 @@ import (
 // MaxPerObject is the largest allowed sum of Estimate over all regular expressions of one API object.
 const MaxPerObject = 500_000
 
+// MaxAnnotationExpansion is the largest allowed sum of Expansion over the expressions in one annotation.
+const MaxAnnotationExpansion = 10_000
+
+// MaxNamespaceExpansion is the largest allowed sum of Expansion over the routes of one namespace, and over its
+// Ingresses. That many steps take about 25 MB. QuotaReason explains the limit to users.
+const (
+	MaxNamespaceExpansion = 100_000
+	QuotaReason           = "counted repetitions such as {100} and Unicode classes may add at most 100,000 steps to " +
+		"the regular expressions of a namespace, and older objects come first"
+)
+
 // wideClassRE matches character classes that go beyond ASCII, such as \pL. Each takes milliseconds to parse.
 var wideClassRE = regexp.MustCompile(`\\[pP]|-\\x\{|-[^\x00-\x7f]`)
 
@@ -28,6 +39,10 @@ func Estimate(expression string) int {
 	}
 	return size + countInstructions(parsed)
 }
+
+// Expansion returns how many instructions a regular expression has beyond the length of its text. Only counted
+// repetitions and Unicode classes add any.
+func Expansion(expression string) int { return max(0, Estimate(expression)-len(expression)) }
 
 // countInstructions estimates the size of the compiled program for r. It returns at most Max+1, so that nested
 // repetitions cannot overflow.
