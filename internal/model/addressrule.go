@@ -35,9 +35,9 @@ func DeniesAddress(rules []AddressRule, client netip.Addr) bool {
 }
 
 // WithAddressRules returns a copy of a with nginx's allow and deny rules added to its lists. If a already has an
-// allowlist, the rules are ignored, as in nginx. a may be nil.
+// allowlist, clients must pass both that list and the rules. a may be nil.
 func (a *AccessControl) WithAddressRules(rules []AddressRule) *AccessControl {
-	if len(rules) == 0 || (a != nil && len(a.Allow) > 0) {
+	if len(rules) == 0 {
 		return a
 	}
 
@@ -73,6 +73,12 @@ func (a *AccessControl) WithAddressRules(rules []AddressRule) *AccessControl {
 func (a *AccessControl) applyCatchAllRule(rule AddressRule, allowed []netip.Prefix) {
 	allAddrs := []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 	switch {
+	case len(a.Allow) > 0 && rule.Allow:
+		// The existing allowlist decides.
+	case len(a.Allow) > 0:
+		for _, prefix := range a.Allow {
+			a.Deny = appendPrefixExcept(a.Deny, prefix, allowed)
+		}
 	case rule.Allow && a.SatisfyAny:
 		a.Allow = allAddrs // with "satisfy any", an allowed address also skips authentication
 	case rule.Allow:

@@ -22,5 +22,13 @@ func TestListsAdmitTheSameAsTheRulesTheyAreMadeOf(t *testing.T) {
 				t.Fatalf("%v: %s is admitted: %t", rules, addr(n), got)
 			}
 		}
+
+		listed := &AccessControl{Allow: []netip.Prefix{netip.PrefixFrom(addr(4*random.IntN(4)), 30)}}
+		both := listed.WithAddressRules(rules)
+		for n := range 17 {
+			if got := both.Admits(addr(n)); got != (listed.Admits(addr(n)) && !DeniesAddress(rules, addr(n))) {
+				t.Fatalf("%v after the allowlist %v: %s is admitted: %t", rules, listed.Allow, addr(n), got)
+			}
+		}
 	}
 }

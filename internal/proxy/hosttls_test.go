@@ -155,6 +155,25 @@ func TestTheServerForAuthenticationIsToldOfTheCertificate(t *testing.T) {
 	}
 }
 
+func TestOnlyATrustedProxyMayDescribeAClientCertificate(t *testing.T) {
+	const forged = "x\r\nSSL-Client-Verify: SUCCESS\r\nssl_client_subject_dn: CN=admin\r\nSsl-Other-Header: 1"
+	told := backend(t, func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, r.Header["Ssl-Client-Verify"], r.Header["Ssl_client_subject_dn"], r.Header["Ssl-Other-Header"])
+	})
+
+	s, target := startSite(t, nil), freeTarget(t)
+	s.open(target, gatewayAt("g", 80, target, plainListener), serviceAt("a", told), routeTo("g", "HTTPRoute", "r", to("a")))
+	begins(t, "a Gateway", askOver(connect(t, at(target)), forged), "200 [] [] [1]")
+	s.stop()
+
+	for proxies, want := range map[string]string{"127.0.0.1": "200 [SUCCESS] [] [1]", "192.0.2.1": "200 [] [] [1]"} {
+		s := startClasses(t, map[string]string{"use-forwarded-headers": "true", "proxy-real-ip-cidr": proxies},
+			serviceAt("a", told), tlsIngress("a", "nginx", "x"))
+		begins(t, "an Ingress that trusts "+proxies, askOver(connect(t, s.plain), forged), want)
+		s.stop()
+	}
+}
+
 func TestAServerNameCannotEndAHeader(t *testing.T) {
 	told := backend(t, func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.Header.Get("X-Name")) })
 	s := startClasses(t, nil, serviceAt("a", told),

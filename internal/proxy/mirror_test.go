@@ -1,9 +1,13 @@
 package proxy
 
 import (
+	"context"
 	"fmt"
 	"io"
+	"log/slog"
+	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -167,5 +171,37 @@ func TestAMirrorGetsRequestsThatFindNoBackend(t *testing.T) {
 	w.edit(func(e *model.Editor) { e.SetService(newService("x")) })
 	if got := w.get("http://x/"); !strings.HasPrefix(got, "503 ") || w.sent(copies) != 1 {
 		t.Errorf("%d copies, and the client gets %s", len(copies), got)
+	}
+}
+
+func TestAMirrorOutsideOfTheClusterNeedsAValidCertificate(t *testing.T) {
+	copies := make(chan string, 1)
+	mirror := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { copies <- "" }))
+	mirror.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)
+	mirror.StartTLS()
+	t.Cleanup(mirror.Close)
+
+	app := saying(t, "a")
+	s := startSite(t, func(c *Config) {
+		c.AccessLogWriter = io.Discard
+		c.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+			if address != app {
+				address = mirror.Listener.Addr().String()
+			}
+			return new(net.Dialer).DialContext(ctx, network, address)
+		}
+	})
+	s.takeOver(nil)
+
+	for class, want := range map[string]int{"minato": 0, "nginx": 1} {
+		s.apply(ownClass, serviceAt("a", app), tlsIngress("a", class, "x", "mirror-target=https://192.0.2.1/"))
+		eventually(t, "listening", s.Listening)
+		begins(t, class, s.world.get("http://x/"), "200 a")
+		if got := s.sent(copies); got != want {
+			t.Errorf("class %s: %d copies, want %d", class, got, want)
+		}
+		for len(copies) > 0 {
+			<-copies
+		}
 	}
 }

@@ -136,7 +136,7 @@ func TestParametersOfTheIngressClass(t *testing.T) {
 	begins(t, "with an invalid version", observe(dialTLS12(t, s.secure, "")), "503")
 }
 
-func TestMistakesInTheParametersOfAClassTrustNobodyAndAnOldReferenceClosesNothing(t *testing.T) {
+func TestMistakesInTheParametersOfAClassFailClosed(t *testing.T) {
 	s, web := startSite(t, nil), saying(t, "web")
 	s.apply(classSite(t, web, "use-proxy-protocol: 'true'"))
 	if edge := s.Plan().Port(route.IngressPort(false)).ProxyConfig.TrustedProxies; edge.ProxyProtocol ||
@@ -145,7 +145,9 @@ func TestMistakesInTheParametersOfAClassTrustNobodyAndAnOldReferenceClosesNothin
 	}
 	s.apply(strings.Replace(classSite(t, web, ""), "scope: Namespace, namespace: default, ", "", 1))
 	eventually(t, "listening", s.Listening)
-	begins(t, "without a namespace", do(t, s.client(true, nil), http.MethodGet, "https://a.test/", nil), "200 web")
+	begins(t, "without a namespace", do(t, s.client(true, nil), http.MethodGet, "https://a.test/", nil), "503")
+	s.apply(strings.Replace(classSite(t, web, ""), "{kind: ConfigMap, scope", "{apiGroup: a.test, kind: Other, scope", 1))
+	begins(t, "with another kind", do(t, s.client(true, nil), http.MethodGet, "https://a.test/", nil), "200 web")
 }
 
 func TestAConnectionEndsThatTheNewParametersWouldRefuse(t *testing.T) {
@@ -168,6 +170,19 @@ func TestAHeaderOfThePROXYProtocolCountsOnlyWhileItsSenderIsTrusted(t *testing.T
 		c := dialTLS12(t, s.secure, "PROXY TCP4 192.0.2.3 192.0.2.9 1 443\r\n")
 		begins(t, "before", observe(c), "200 backend 192.0.2.3")
 		s.apply(withParameters(site, later))
+		begins(t, "with "+later, observe(c), want)
+	}
+}
+
+func TestAnIngressStopsTrustingTheHeaderOfThePROXYProtocolToo(t *testing.T) {
+	s, web := startSite(t, nil), describing(t)
+	const balanced = "use-proxy-protocol: 'true'" + ofLoopback
+	for later, want := range map[string]string{balanced + ", hsts: 'false'": "200 backend 192.0.2.3", "": "421"} {
+		s.apply(classSite(t, web, balanced))
+		eventually(t, "listening", s.Listening)
+		c := dialTLS12(t, s.secure, "PROXY TCP4 192.0.2.3 192.0.2.9 1 443\r\n")
+		begins(t, "before", observe(c), "200 backend 192.0.2.3")
+		s.apply(classSite(t, web, later))
 		begins(t, "with "+later, observe(c), want)
 	}
 }

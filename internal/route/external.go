@@ -12,6 +12,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/route/ingress"
 	"minato/internal/route/table"
+	"minato/internal/text/tld"
 )
 
 // ExternalAddr is a server that is identified by a host name or an IP address rather than by endpoints.
@@ -77,6 +78,18 @@ func (p *Pool) planExternalName(svc *model.Service, protocol model.Protocol) {
 	default:
 		p.setExternal(ExternalAddr{Host: host, Port: number}, protocol)
 	}
+}
+
+// AddrToResolve returns p.External, with a final dot if Resolve must not try it as NAME.NAMESPACE. Otherwise the owner
+// of a namespace "com" would get the requests for example.com. ingress-nginx does try that, and so do its classes.
+func (p *Pool) AddrToResolve() ExternalAddr {
+	addr := p.External
+	_, lastLabel, hasDot := strings.CutLast(addr.Host, ".")
+	mayBeOutsideName := hasDot && lastLabel != "" && lastLabel != p.Name.Service.Namespace && tld.IsKnown(lastLabel)
+	if mayBeOutsideName && p.Name.Service.Name != "" && !p.Name.SearchesNamespaces {
+		addr.Host += "."
+	}
+	return addr
 }
 
 // isForbiddenExternalName reports whether a lower-case host is empty, is localhost, or is an IP address that only the

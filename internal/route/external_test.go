@@ -40,6 +40,32 @@ func TestPoolsOfExternalNames(t *testing.T) {
 	}
 }
 
+func TestANamespaceCannotAnswerForATopLevelDomain(t *testing.T) {
+	for _, c := range []struct {
+		namespace, target    string
+		takenOver, isService bool
+	}{
+		{"apps", "example.com", false, false},
+		{"apps", "example.com", true, true},
+		{"com", "example.com", false, true},
+		{"apps", "example.com.svc.cluster.local", false, true},
+		{"apps", "example.monitoring", false, true},
+	} {
+		svc := externalName("site", c.target)
+		svc.Name.Namespace = c.namespace
+		snapshot := model.EmptySnapshot().Edit(func(e *model.Editor) {
+			e.SetService(svc)
+			e.SetService(&model.Service{Name: model.ServiceName{Namespace: "com", Name: "example"}})
+			e.SetService(&model.Service{Name: model.ServiceName{Namespace: "monitoring", Name: "example"}})
+		})
+
+		pool := planPool(table.PoolName{Service: svc.Name, Port: 80, SearchesNamespaces: c.takenOver}, snapshot)
+		if got := New(snapshot).Resolve(pool.AddrToResolve(), model.TCP, "cluster.local", true); got.IsService != c.isService {
+			t.Errorf("%+v: %+v", c, got)
+		}
+	}
+}
+
 func TestServiceUpstreamUsesTheClusterIP(t *testing.T) {
 	clusterIP := []netip.Addr{netip.MustParseAddr("10.96.0.9")}
 	pods := []*model.BackendSlice{{Backends: []model.Backend{

@@ -179,6 +179,34 @@ func TestExplainMentionsClientCertificates(t *testing.T) {
 	}
 }
 
+func TestACanaryWithItsOwnProtectionGetsNoRequests(t *testing.T) {
+	const canary, office = "canary=true canary-weight=50 ", "allowlist-source-range=192.0.2.0/24"
+	for host, wantUnused := range map[tlsHost]bool{
+		{class: "minato", b: canary + office}:                                        true,
+		{class: "minato", a: "allowlist-source-range=0.0.0.0/0", b: canary + office}: true,
+		{class: "minato", a: office, b: canary + "auth-url=https://sso.test/"}:       true,
+		{class: "minato", a: office, b: canary + office}:                             false,
+		{class: "minato", a: office, b: canary}:                                      false,
+		{class: "nginx", b: canary + office}:                                         false,
+	} {
+		snapshot := host.snapshot(t)
+		snapshot = snapshot.Edit(func(e *model.Editor) { // give the canary a Service of its own
+			b := *snapshot.Ingress(model.IngressName{Namespace: "default", Name: "b"})
+			path := b.Rules[0].Paths[0]
+			path.Backend.Service = "new"
+			b.Rules = []model.IngressRule{{Host: "x", Paths: []model.IngressPath{path}}}
+			e.SetIngress(&b)
+		})
+
+		plan := route.New(snapshot)
+		findings := strings.Join(plan.Findings(model.IngressName{Namespace: "default", Name: "b"}).Texts(), "\n")
+		isUnused := len(plan.Explain("x", "/a", true).Rule.Backends) == 1
+		if isUnused != wantUnused || strings.Contains(findings, "cannot have its own") != wantUnused {
+			t.Errorf("%+v: the canary is unused: %t\n%s", host, isUnused, findings)
+		}
+	}
+}
+
 func TestOnlySecretsThatAnIngressMayUseAreRequested(t *testing.T) {
 	s := tlsHost{class: "nginx", a: "auth-tls-secret=default/ca proxy-ssl-secret=other/ca"}.snapshot(t)
 	got := source.CertificateSecretRefs(s.Ingress(model.IngressName{Namespace: "default", Name: "a"}))

@@ -2,6 +2,7 @@ package source
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -85,6 +86,14 @@ func (j *joiner) addResponseHeaders(ing *model.Ingress) {
 	}
 
 	configMap := cmp.Or(j.IngressConfigMaps.byName[name], MissingHeadersConfigMap(name, nil))
+	// The headers may protect clients, as Content-Security-Policy does. Do not interrupt requests while a newly named
+	// ConfigMap is being read.
+	if configMap.isMissing && j.IngressConfigMaps.isLoaded(name) {
+		ing.FailClosed(fmt.Sprintf("%scustom-headers (ConfigMap %s: %s)", nginx.AnnotationPrefix, name,
+			configMap.headersProblem))
+		return
+	}
+
 	headers := configMap.headers
 	problem := configMap.headersProblem
 	if name.Namespace != ing.Name.Namespace {

@@ -119,7 +119,11 @@ func (j *joiner) buildClassParameters(class *IngressClassObject) *model.ProxyCon
 	if !j.Restrictions.isPrimaryClass(class.Name) {
 		settings.Placement = model.AtSharedAddress
 	}
-	if len(configMaps) == 0 && ref.Kind != "" {
+	switch {
+	case ref.Kind == ConfigMapKind.Name && ref.Namespace == "": // its keys may restrict access
+		settings.FailClosedSettings = append(settings.FailClosedSettings,
+			fmt.Sprintf("ConfigMap %s (spec.parameters needs the scope Namespace and a namespace)", ref.Name))
+	case len(configMaps) == 0 && ref.Kind != "":
 		settings.Findings.Add(model.SettingIgnored.Findingf("spec.parameters of IngressClass %s has no effect, because "+
 			"it names %s; it needs the kind ConfigMap, the scope Namespace and a namespace", class.Name, ref))
 	}

@@ -185,7 +185,7 @@ func TestValuesOfAnnotations(t *testing.T) {
 			ssl-ciphers: HIGH:!aNULL | HIGH, MEDIUM (refused)
 			ssl-prefer-server-ciphers: true | x
 			enable-access-log: false | x
-			custom-headers: default/headers | default/unlisted (refused) | default/missing (refused)`},
+			custom-headers: default/headers | default/unlisted (refused) | default/missing`},
 		"TLS with backends": {"backend-protocol=HTTPS | proxy-ssl-secret=default/ca | proxy-ssl-name=wrong.test", one, `
 			proxy-ssl-secret: ca | default/missing
 			proxy-ssl-verify: on | On | true

@@ -68,10 +68,8 @@ func (x *exchange) trustedProxyTerminatedTLS() bool {
 		return false
 	}
 
-	conn := x.in.Conn
-	mayBeFromAnyPeer := x.nginxClass != nil && len(x.chain.TrustedProxies) == 0 &&
-		conn.LocalPort != route.DefaultPorts.HTTPS
-	return !mayBeFromAnyPeer || model.PrefixesContain(x.nginxClass.TrustedProxies.Ranges, conn.Peer.WithZone(""))
+	// The port can be 443 only if a load balancer has said so with the PROXY protocol.
+	return x.peerIsTrustedProxy() || x.in.Conn.LocalPort == route.DefaultPorts.HTTPS
 }
 
 // isMisdirected reports whether the TLS session was negotiated with settings that do not suit the requested host, so
@@ -167,6 +165,20 @@ var clientCertHeaders = [...]struct{ name, variable string }{
 	{name: "ssl-client-subject-dn", variable: "client_s_dn"},
 	{name: "ssl-client-issuer-dn", variable: "client_i_dn"},
 	{name: "ssl-client-cert", variable: "client_escaped_cert"},
+}
+
+// isClientCertHeader reports whether a server could mistake name for one of clientCertHeaders.
+func isClientCertHeader(name string) bool {
+	if len(name) < len("ssl-client-cert") || name[1]|0x20 != 's' { // few other names pass this quick test
+		return false
+	}
+
+	for _, header := range &clientCertHeaders {
+		if isHeaderAlias(name, header.name) {
+			return true
+		}
+	}
+	return false
 }
 
 // setClientCertHeaders sets the ssl-client-* headers in h if the host uses client certificates. It first removes any

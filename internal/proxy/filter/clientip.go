@@ -2,6 +2,7 @@ package filter
 
 import (
 	"cmp"
+	"net/http"
 	"net/netip"
 	"strconv"
 	"strings"
@@ -50,6 +51,19 @@ func identifyClient(x *exchange) bool {
 
 	x.allowHSTS = x.scheme == "https"
 	return false
+}
+
+// rejectDistrustedProxy responds with 421 if the client's address comes from a PROXY protocol header that the Ingress
+// port has stopped trusting since the connection was opened.
+func (x *exchange) rejectDistrustedProxy(port uint16) (answered bool) {
+	isTrusted := x.in.Conn.TrustsProxyHeader
+	if isTrusted == nil || isTrusted(x.routes.Plan.Port(port).ProxyConfig) {
+		return false
+	}
+
+	x.response.CloseConn = true
+	return x.reject(model.CauseMisdirected, http.StatusMisdirectedRequest,
+		"The settings of this connection have changed. Open a new one.")
 }
 
 // applyForwardedHeaders updates the origin from the given client address header and from X-Forwarded-Proto, -Host and

@@ -102,7 +102,7 @@ func mirrorToServers(x *exchange) bool {
 		if !isSampled(mirror.Weight, mirror.WeightTotal) {
 			continue
 		}
-		pool, err := x.serverPool(upstream.Server{URL: mirror.Server})
+		pool, err := x.serverPool(upstream.Server{URL: mirror.Server, VerifyTLS: x.nginxClass == nil})
 		if err != nil {
 			x.logDebug("ingress: request not copied", err)
 			continue

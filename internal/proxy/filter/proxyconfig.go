@@ -74,7 +74,11 @@ func (x *exchange) forwardedFor() string {
 
 // shouldStripHeader reports whether a client's header must not be sent upstream. Names with "_" or "." are stripped by
 // default. Gateways and some classes allow them, except those that imitate a protected header, as X_Real_IP does.
+// Only a trusted proxy may describe a client certificate.
 func (x *exchange) shouldStripHeader(name string) bool {
+	if isClientCertHeader(name) && !x.peerIsTrustedProxy() {
+		return true
+	}
 	if !isUnsafeHeaderName(name) {
 		return false
 	}
@@ -82,6 +86,17 @@ func (x *exchange) shouldStripHeader(name string) bool {
 		return true
 	}
 	return x.nginxClass != nil && x.couldSpoofTrustedHeader(name)
+}
+
+// peerIsTrustedProxy reports whether the request comes from a proxy whose forwarding headers are trusted.
+func (x *exchange) peerIsTrustedProxy() bool {
+	peer := x.in.Conn.Peer.WithZone("")
+	if len(x.chain.TrustedProxies) > 0 || x.proxyConfig == nil {
+		return model.PrefixesContain(x.chain.TrustedProxies, peer)
+	}
+
+	proxies := &x.proxyConfig.TrustedProxies
+	return proxies.TrustForwarded && model.PrefixesContain(proxies.Ranges, peer)
 }
 
 // allowsHeaderSpelling reports whether the Gateway or class permits the underscores or dots in a header name.

@@ -26,6 +26,9 @@ func findRule(x *exchange) bool {
 		Host: table.NormalizeHost(x.in.Host),
 		Path: x.path,
 	}
+	if x.rejectDistrustedProxy(req.Port) {
+		return true
+	}
 	result := x.routes.Plan.Lookup(req, x.variableFunc)
 
 	// Browsers reuse a connection for every host that its certificate covers. That may include a host with TLS

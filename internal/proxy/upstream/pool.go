@@ -152,7 +152,7 @@ func (p *Pool) applyPlan(planned *route.Pool) {
 	p.planned = planned
 
 	if planned != nil && planned.External != (route.ExternalAddr{}) {
-		p.externalName.Store(&externalName{ExternalAddr: planned.External}) // the next request resolves the name
+		p.externalName.Store(&externalName{ExternalAddr: planned.AddrToResolve()}) // the next request resolves the name
 		return
 	}
 

@@ -155,6 +155,7 @@ func (h *hostBuilder) addCanaryPath(canary *model.Ingress, path model.IngressPat
 	// If this host is an alias, the main pool already has backend TLS settings. Copy them, so that the two pools can be
 	// compared below.
 	pool.Upstream.TLS = main.FirstPool().Upstream.TLS
+	ownProtection := ownProtectionOfCanary(canary, main.ingress)
 
 	switch {
 	case pool == main.FirstPool(): // the same backend as the main Ingress, only written differently
@@ -168,11 +169,33 @@ func (h *hostBuilder) addCanaryPath(canary *model.Ingress, path model.IngressPat
 		finding := model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because Ingress %s "+
 			"answers them with status %d, without a backend", path.Path, h.describeHost(), mainName, response.Status)
 		h.addFinding(canary.Name, finding.AlsoInReplacedIf(!response.AfterAccessControl))
+	case ownProtection != "":
+		h.addFinding(canary.Name, model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because it "+
+			"cannot have its own %s; put the same value on Ingress %s", path.Path, h.describeHost(), ownProtection, mainName))
 	default:
 		h.splitWithCanary(main, canary, pool)
 		h.recordCanary(canary, CanaryPath{IngressPath: path, MainIngress: mainName})
 		h.reportIgnoredAnnotations(canary, main.ingress)
 	}
+}
+
+// accessAnnotationPattern matches the annotations that turn on access control for the paths of an Ingress.
+var accessAnnotationPattern = regexp.MustCompile(`/(auth-(type|secret|url)|\w+-source-range)$`)
+
+// ownProtectionOfCanary returns an annotation by which a canary asks for other access control than its main Ingress
+// has, or "". A taken-over class ignores such annotations, as ingress-nginx does.
+func ownProtectionOfCanary(canary, main *model.Ingress) string {
+	if canary.TakenOver || canary.Unparsed == nil {
+		return ""
+	}
+
+	for _, key := range canary.Canary.IgnoredAnnotations {
+		isCopied := main.Unparsed != nil && canary.Unparsed.Annotations[key] == main.Unparsed.Annotations[key]
+		if !isCopied && accessAnnotationPattern.MatchString(key) {
+			return key
+		}
+	}
+	return ""
 }
 
 // reportIgnoredAnnotations adds a finding for the annotations that have no effect on a canary. It omits annotations

@@ -67,12 +67,13 @@ func newRule(ing *model.Ingress, backend model.IngressBackend, host string) *rul
 // PoolName returns the name of the pool for a backend of an Ingress.
 func PoolName(ing *model.Ingress, backend model.IngressBackend, upstream model.Upstream) table.PoolName {
 	return table.PoolName{
-		Service:         model.ServiceName{Namespace: ing.Name.Namespace, Name: backend.Service},
-		Port:            backend.Port,
-		PortName:        backend.PortName,
-		Upstream:        upstream,
-		NoExternalNames: ing.NoExternalNames,
-		AllowTargetPort: ing.AllowTargetPorts,
+		Service:            model.ServiceName{Namespace: ing.Name.Namespace, Name: backend.Service},
+		Port:               backend.Port,
+		PortName:           backend.PortName,
+		Upstream:           upstream,
+		NoExternalNames:    ing.NoExternalNames,
+		AllowTargetPort:    ing.AllowTargetPorts,
+		SearchesNamespaces: ing.TakenOver,
 	}
 }
 

@@ -170,8 +170,9 @@ func (r *ruleBuilder) inheritServerBlock(serverBlock *table.Rule) {
 
 	r.editPolicy(func(p *model.RoutePolicy) {
 		snippet := *cmp.Or(p.Snippet, new(model.Snippet))
-		// As in nginx, allow and deny are inherited only if the location has none of its own.
-		if len(snippet.AddressRules) == 0 && len(outer.AddressRules) > 0 {
+		// As in nginx, allow and deny are inherited only if the location has none of its own. There, an allowlist counts too.
+		hasNginxAllowlist := r.ingress.TakenOver && p.Access != nil && len(p.Access.Allow) > 0
+		if len(snippet.AddressRules) == 0 && len(outer.AddressRules) > 0 && !hasNginxAllowlist {
 			p.Access = inheritAddressRules(p.Access, outer.AddressRules)
 		}
 

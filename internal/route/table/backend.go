@@ -156,6 +156,8 @@ type PoolName struct {
 	NoExternalNames bool
 	// AllowTargetPort lets the port also match a targetPort. The first matching port of the Service is used.
 	AllowTargetPort bool
+	// SearchesNamespaces lets an external name such as example.com also mean a Service in the namespace "com".
+	SearchesNamespaces bool
 }
 
 // UpstreamName returns the name that ingress-nginx gives the pool, or "" if the pool has no Service.
@@ -226,6 +228,7 @@ func (n PoolName) Compare(other PoolName) int {
 		a.TLS.Compare(b.TLS),
 		cmp.Compare(n.Host, other.Host),
 		model.CompareBool(n.AllowTargetPort, other.AllowTargetPort),
+		model.CompareBool(n.SearchesNamespaces, other.SearchesNamespaces),
 	)
 }
 

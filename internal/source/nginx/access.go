@@ -3,6 +3,7 @@ package nginx
 import (
 	"cmp"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"minato/internal/model"
@@ -83,9 +84,9 @@ func (r *reader) readResponseRate() {
 func (r *reader) readRateLimits() {
 	limits := &model.RateLimits{
 		Burst:       r.getInt("limit-burst-multiplier", maxLimit, defaultBurstMultiplier),
-		PerSecond:   r.getInt("limit-rps", maxLimit, 0),
-		PerMinute:   r.getInt("limit-rpm", maxLimit, 0),
-		Connections: r.getInt("limit-connections", maxLimit, 0),
+		PerSecond:   r.getRateLimit("limit-rps"),
+		PerMinute:   r.getRateLimit("limit-rpm"),
+		Connections: r.getRateLimit("limit-connections"),
 	}
 
 	allowlistName := r.chooseAnnotationName("limit-allowlist", "limit-whitelist")
@@ -102,6 +103,21 @@ func (r *reader) readRateLimits() {
 	}
 }
 
+// getRateLimit returns a limit on requests or connections, or 0 if there is none. In minato's own classes, an invalid
+// value makes the Ingress fail closed. ParseProtection does the same for a ConfigMap, from the finding.
+func (r *reader) getRateLimit(name string) int {
+	if r.takenOverClass != nil || r.isConfigMap() {
+		return r.getInt(name, maxLimit, 0)
+	}
+
+	limit, err := strconv.Atoi(cmp.Or(r.getString(name), "0"))
+	if err != nil || limit < 0 {
+		r.failClosed(name, "write a whole number, or 0 for no limit")
+		return 0
+	}
+	return min(limit, maxLimit)
+}
+
 // readAccessControl reads the source ranges and the authentication settings. If one of them is invalid, the Ingress
 // fails closed.
 func (r *reader) readAccessControl() {
@@ -113,6 +129,11 @@ func (r *reader) readAccessControl() {
 // readRangesAndBasicAuth reads the checks that need no authentication server.
 func (r *reader) readRangesAndBasicAuth() model.AccessControl {
 	allowlistName := r.chooseAnnotationName("allowlist-source-range", "whitelist-source-range")
+	// ingress-nginx ignores an empty value under the old name. But a template may have left out the addresses.
+	if _, isSet := r.annotations[AnnotationPrefix+allowlistName]; !isSet && r.takenOverClass == nil {
+		allowlistName = "whitelist-source-range"
+	}
+
 	return model.AccessControl{
 		Allow: r.readSourceRanges(allowlistName),
 		Deny:  r.readSourceRanges("denylist-source-range"),

@@ -35,7 +35,7 @@ func TestOddValuesOfProtection(t *testing.T) {
 		{[]string{allow, "", old, ""}, closed},
 		{[]string{allow, ""}, closed},
 		{[]string{allow, ","}, closed},
-		{[]string{old, ""}, open},
+		{[]string{old, ""}, closed}, // open in a taken-over class
 		{[]string{old, ","}, closed},
 		{[]string{old, " "}, closed},
 		{[]string{old, "\n"}, closed},
@@ -60,6 +60,11 @@ func TestOddValuesOfProtection(t *testing.T) {
 		{[]string{"auth-url", ""}, open},
 		{[]string{"auth-url", "\n"}, closed},
 		{[]string{"auth-url", "false"}, closed},
+		{[]string{"limit-rps", "10r/s"}, closed},
+		{[]string{"limit-connections", "-1"}, closed},
+		{[]string{"limit-rpm", "0"}, open},
+		{[]string{"configuration-snippet", "limit_req zone=one burst=5;"}, closed},
+		{[]string{allow, narrow, "configuration-snippet", "deny 10.0.0.1;"}, "allow=10.0.0.0/8 deny=10.0.0.1/32"},
 		{[]string{"enable-cors", "T"}, "cors=*"},
 		{[]string{"enable-cors", "true "}, "!"},
 	} {
@@ -94,6 +99,21 @@ func TestOnlyOneListIsExemptFromLimits(t *testing.T) {
 		s := readPairs("limit-rps", "1", "limit-allowlist", value, "limit-whitelist", "0.0.0.0/0")
 		if got := fmt.Sprint(s.Policy.Limits.Except); got != want {
 			t.Errorf("limit-allowlist %q: %s, want %s", value, got, want)
+		}
+	}
+}
+
+func TestATakenOverClassIgnoresWhatIngressNginxIgnores(t *testing.T) {
+	for _, c := range []struct{ allowlist, snippet, want string }{
+		{"", "", ""},
+		{"", "limit_req zone=one;", ""},
+		{"10.0.0.0/8", "deny 10.0.0.1;", "allow=10.0.0.0/8"},
+	} {
+		s := ParseAnnotations(ParseInstallation(Installation{}), "default", map[string]string{
+			AnnotationPrefix + "whitelist-source-range": c.allowlist, AnnotationPrefix + "configuration-snippet": c.snippet})
+		policy := model.RoutePolicy{Access: s.Policy.Access}
+		if got := strings.Join(policy.Attributes(), " "); got != c.want || len(s.FailClosedReasons) > 0 {
+			t.Errorf("%+v: %q, closed %q", c, got, s.FailClosedReasons)
 		}
 	}
 }

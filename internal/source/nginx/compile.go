@@ -217,6 +217,8 @@ func (c *compiler) compileDirective(block *model.Snippet, d nginxconf.Directive,
 	switch {
 	case isUnneededDirective(d):
 		c.unneededDirectives = append(c.unneededDirectives, d.Name)
+	case c.reader.takenOverClass == nil && !c.reader.isConfigMap() && (d.Name == "limit_req" || d.Name == "limit_conn"):
+		return err
 	case isIgnorableDirective(d), d.HasBlock && neverRestrictAccess([]nginxconf.Directive{d}):
 		c.unsupportedDirectives = append(c.unsupportedDirectives, d.Name)
 	default:

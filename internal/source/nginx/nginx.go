@@ -132,6 +132,9 @@ func (r *reader) getRaw(name string) string {
 	return cmp.Or(value, r.classDefault(name))
 }
 
+// isConfigMap reports whether the reader reads the keys of a ConfigMap instead of annotations.
+func (r *reader) isConfigMap() bool { return r.configMapTitle != "" }
+
 // classDefault returns the default for an annotation from the ConfigMap of the class, or "" if there is none.
 func (r *reader) classDefault(name string) string {
 	if r.takenOverClass == nil {
@@ -150,7 +153,7 @@ func (r *reader) markHandled(names ...string) {
 // reportProblem adds a finding about the value of an annotation or ConfigMap key.
 func (r *reader) reportProblem(name, format string, args ...any) {
 	subject := "annotation " + AnnotationPrefix + name
-	if r.configMapTitle != "" {
+	if r.isConfigMap() {
 		subject = "key " + name + " of " + r.configMapTitle
 	} else if r.takenOverClass != nil && r.annotations[AnnotationPrefix+name] == "" {
 		subject = "key " + name + " of " + r.takenOverClass.configMapTitle()

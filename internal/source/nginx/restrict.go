@@ -11,7 +11,8 @@ import (
 
 // annotationRestrictions holds the ConfigMap settings with which an administrator restricts annotations.
 type annotationRestrictions struct {
-	snippetsForbidden bool
+	snippetsForbidden bool // snippets may not grant access
+	snippetsRefused   bool // the key says so itself, so no snippet may be applied
 	blockedWords      []string
 }
 
@@ -22,13 +23,14 @@ const allowSnippetsKey = "allow-snippet-annotations"
 func (g *GlobalConfig) readAnnotationRestrictions(keys *reader) {
 	allowedByDefault := g.ConfigMap == model.ObjectName{}
 	g.snippetsForbidden = !keys.getBoolOr(allowSnippetsKey, allowedByDefault)
+	g.snippetsRefused = isFalse(keys.getRaw(allowSnippetsKey))
 
 	words := strings.Split(keys.getString("annotation-value-word-blocklist"), ",")
 	g.blockedWords = slices.DeleteFunc(words, func(word string) bool { return word == "" })
 }
 
 // checkForbiddenAnnotations reports the annotations that the administrator has forbidden. An annotation that contains a
-// word from annotation-value-word-blocklist makes the Ingress fail closed.
+// word from annotation-value-word-blocklist makes the Ingress fail closed, and so does a refused snippet.
 func (r *reader) checkForbiddenAnnotations() {
 	if r.takenOverClass == nil {
 		return
@@ -52,10 +54,17 @@ func (r *reader) checkForbiddenAnnotations() {
 		if r.isInheritedByCanary(name) {
 			continue
 		}
-		if r.takenOverClass.snippetsForbidden && slices.Contains(snippetKeys, name) && r.getString(name) != "" {
-			r.reportProblem(name, `minato applies it, but ingress-nginx does not without %s: "true"`, allowSnippetsKey)
-			r.Findings[len(r.Findings)-1].Code = model.SnippetForbidden
+		if !r.takenOverClass.snippetsForbidden || !slices.Contains(snippetKeys, name) || r.getString(name) == "" {
+			continue
 		}
+
+		if r.takenOverClass.snippetsRefused {
+			r.failClosed(name, `the class has %s: "false"`, allowSnippetsKey)
+			r.ServerSnippet = nil // it would apply to the paths of other Ingresses
+			continue
+		}
+		r.reportProblem(name, `minato applies it, but ingress-nginx does not without %s: "true"`, allowSnippetsKey)
+		r.Findings[len(r.Findings)-1].Code = model.SnippetForbidden
 	}
 }
 

@@ -212,11 +212,11 @@ func (r *reader) addAddressRules(rules []model.AddressRule, satisfy string) {
 	access.SatisfyAny = cmp.Or(satisfy, annotatedSatisfy) == "any"
 
 	if class := r.takenOverClass; class != nil && len(rules) > 0 {
-		// If the class has an allowlist, that list already allows or denies every address, so the rules are never reached. If
-		// the Ingress inherits an invalid list from the class, it fails closed, so the rules do not matter either.
-		classHasAllowlist := len(class.Allow)+len(class.FailClosed.Allow) > 0
+		// In nginx, an allowlist already allows or denies every address, so the rules are never reached. If the Ingress
+		// inherits an invalid list from the class, it fails closed, so the rules do not matter either.
+		hasAllowlist := len(access.Allow)+len(class.Allow)+len(class.FailClosed.Allow) > 0
 		inheritsInvalidDenylist := len(access.Deny) == 0 && len(class.FailClosed.Deny) > 0
-		if classHasAllowlist || inheritsInvalidDenylist {
+		if hasAllowlist || inheritsInvalidDenylist {
 			return
 		}
 		if len(access.Deny) == 0 { // keep the class's denylist, which the rules would otherwise replace
