@@ -116,7 +116,9 @@ func (p *Plan) explainResult(
 	rule := cmp.Or(result.Rule, result.NotFoundRule)
 	needsHTTPS := !req.https && result.TLSSettings != nil && rule.RefusesPlainHTTP(result.TLSSettings.ClientAuth, path)
 	if needsHTTPS && !redirectsToHTTPS && !rule.FailsClosed() {
-		e.Rule = nil
+		if e.Rule != nil {
+			e.EffectiveRule = p.EffectiveRule(e.Rule)
+		}
 		e.Outcome = fmt.Sprintf("answers with error 403: host %s needs a client certificate, and so HTTPS", req.host)
 		e.Advice = []string{"use HTTPS; to redirect clients, add the host to spec.tls, and do not turn ssl-redirect off"}
 		return

@@ -67,7 +67,7 @@ func TestChecksTheIngressesOfACluster(t *testing.T) {
 	for name, want := range map[string]string{
 		"shop/plain": Works, "shop/rewritten": Works, "shop/passed": Works, "shop/mirrored": Works,
 		"shop/unknown": Works, "shop/invalid": Works, "shop/ciphers": Differs, "shop/huge": Differs, "shop/off": Works,
-		"shop/buffer": Works, "shop/body": Works, "shop/headers": Differs, "shop/cors": Differs,
+		"shop/buffer": Works, "shop/body": Works, "shop/headers": Closed, "shop/cors": Differs,
 		"shop/branded": Works, "shop/certified": Closed, "shop/mutual": Closed, "team/taking": Works,
 	} {
 		if got[name] != want {
