@@ -16,12 +16,38 @@ import (
 
 // startPod runs the proxy of an Ingress pod that gives WebSockets almost no time.
 func startPod(t *testing.T, pod PodConfig) *world {
-	return start(t, func(c *Config) { c.Pod, c.ProxyServicePorts, c.GracePeriod = &pod, c.Ports, 50*time.Millisecond })
+	return start(t, func(c *Config) {
+		c.Pod, c.ProxyServicePorts, c.GracePeriod = &pod, c.Ports, 50*time.Millisecond
+		c.Timeouts.BackendIO = 10 * wait
+	})
 }
 
-// startDownload begins a download from a new host. Its second half is sent when finish is called, which returns the
-// error of reading it.
-func (w *world) startDownload(host string, http2 bool) (finish func() error) {
+// heldDownload is a response whose backend holds back the second half.
+type heldDownload struct {
+	t       testing.TB
+	body    io.Reader
+	proceed chan struct{}
+}
+
+// finish lets the backend go on, and expects the whole response.
+func (d heldDownload) finish() {
+	d.t.Helper()
+	close(d.proceed)
+	if _, err := io.ReadAll(d.body); err != nil {
+		d.t.Errorf("the download was cut: %v", err)
+	}
+}
+
+// expectCut waits until the proxy ends the response.
+func (d heldDownload) expectCut() {
+	d.t.Helper()
+	if _, err := io.ReadAll(d.body); err == nil || os.IsTimeout(err) {
+		d.t.Errorf("the download was not cut: %v", err)
+	}
+}
+
+// startDownload begins a download from a new host.
+func (w *world) startDownload(host string, http2 bool) heldDownload {
 	proceed := make(chan struct{})
 	w.serve(host, backend(w.t, func(out http.ResponseWriter, r *http.Request) {
 		out.Header().Set("Content-Length", "2")
@@ -38,12 +64,8 @@ func (w *world) startDownload(host string, http2 bool) (finish func() error) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	return func() error {
-		defer res.Body.Close()
-		close(proceed)
-		_, err := io.ReadAll(res.Body)
-		return err
-	}
+	w.t.Cleanup(func() { res.Body.Close() })
+	return heldDownload{t: w.t, body: res.Body, proceed: proceed}
 }
 
 func TestAPodWaitsForRequestsButNotForWebSockets(t *testing.T) {
@@ -51,22 +73,22 @@ func TestAPodWaitsForRequestsButNotForWebSockets(t *testing.T) {
 		w := startPod(t, PodConfig{})
 		w.serve("x", echoUpgrade(t))
 		webSocket := upgrade(t, connect(t, w.plain))
-		finish := w.startDownload("download", http2)
+		download := w.startDownload("download", http2)
 
 		go w.stop()
 		if _, err := webSocket.ReadByte(); err == nil || os.IsTimeout(err) {
 			t.Errorf("the WebSocket is still open: %v", err)
 		}
 		time.Sleep(2 * w.cfg.GracePeriod)
-		if err := finish(); err != nil {
-			t.Errorf("the download was cut: %v", err)
-		}
+		download.finish()
 		w.stop() // fails if the proxy waits although no request runs
 	})
 }
 
 func TestWorkerShutdownTimeoutLimitsTheWait(t *testing.T) {
-	s := startSite(t, func(c *Config) { c.Pod, c.ProxyServicePorts = new(PodConfig), c.Ports })
+	s := startSite(t, func(c *Config) {
+		c.Pod, c.ProxyServicePorts, c.Timeouts.BackendIO = new(PodConfig), c.Ports, 10*wait
+	})
 	if grace, _ := s.shutdownTimeouts(); grace != 240*time.Second {
 		t.Errorf("by default, requests get %v", grace)
 	}
@@ -74,11 +96,9 @@ func TestWorkerShutdownTimeoutLimitsTheWait(t *testing.T) {
 	s.takeOver(map[string]string{"worker-shutdown-timeout": "100ms"})
 	s.apply(ownClass)
 	s.snapshot = s.latestSnapshot.Load()
-	finish := s.startDownload("download", false)
-	s.stop()
-	if finish() == nil {
-		t.Error("the download has outlasted the proxy")
-	}
+	download := s.startDownload("download", false)
+	go s.stop()
+	download.expectCut()
 }
 
 func TestAPodWithHostPortsKeepsThemOpenWhileItWaits(t *testing.T) {
@@ -86,7 +106,7 @@ func TestAPodWithHostPortsKeepsThemOpenWhileItWaits(t *testing.T) {
 	w.serve("x", echoUpgrade(t))
 	w.serve("y", saying(t, "y"))
 	upgrade(t, connect(t, w.plain))
-	finishFirst := w.startDownload("first", false)
+	first := w.startDownload("first", false)
 
 	awaited := make(chan struct{})
 	go func() {
@@ -104,14 +124,10 @@ func TestAPodWithHostPortsKeepsThemOpenWhileItWaits(t *testing.T) {
 	}
 
 	expectWaiting()
-	finishSecond := w.startDownload("second", true)
-	if err := finishFirst(); err != nil {
-		t.Error(err)
-	}
+	second := w.startDownload("second", true)
+	first.finish()
 	expectWaiting()
-	if err := finishSecond(); err != nil {
-		t.Error(err)
-	}
+	second.finish()
 	select {
 	case <-awaited:
 	case <-time.After(wait):
@@ -119,11 +135,9 @@ func TestAPodWithHostPortsKeepsThemOpenWhileItWaits(t *testing.T) {
 	}
 
 	// Once the ports are closed, no request may keep them dark for long.
-	finishLast := w.startDownload("last", false)
-	w.stop()
-	if finishLast() == nil {
-		t.Error("the download has outlasted the proxy")
-	}
+	last := w.startDownload("last", false)
+	go w.stop()
+	last.expectCut()
 }
 
 func TestAReplacedProcessWaitsForRequests(t *testing.T) {
