@@ -86,7 +86,7 @@ ingress:
   # Also serve the GatewayClass of the same name, which appears once the cluster has the CRDs of the Gateway API.
   # This needs Kubernetes 1.30, and grants permission to write the Services of Gateways.
   gatewayAPI: true
-  kind: Deployment # or DaemonSet, for a pod on every node
+  kind: auto # Deployment or DaemonSet; auto is Deployment, except beside Cilium's L2 announcements
   replicas: 2
   terminationGracePeriodSeconds: 300 # at least 45 more than worker-shutdown-timeout
   hostPorts: false # also open ports 80 and 443, and the ports below, as hostPorts on the nodes that run a pod

@@ -123,3 +123,30 @@ func TestTheServiceOfIngressesCanHaveTheLabelsThatAPoolSelects(t *testing.T) {
 		t.Errorf("got the labels %v", got)
 	}
 }
+
+func TestEveryNodeGetsAnIngressPodBesideCiliumsL2Announcements(t *testing.T) {
+	const name = " minato-system/minato-ingress"
+	pool := object("cilium.io/v2", "CiliumLoadBalancerIPPool", "/lan", "")
+	announces := func(more ...string) []string {
+		return append(cilium("true", "enable-l2-announcements: 'true'"), more...)
+	}
+	for title, c := range map[string]struct {
+		cluster      []string
+		values, want string
+	}{
+		"a new installation":    {cluster: announces(pool), want: "DaemonSet"},
+		"without pools":         {cluster: announces(), want: "Deployment"},
+		"without announcements": {cluster: append(cilium("true", ""), pool), want: "Deployment"},
+		"an explicit kind":      {cluster: announces(pool), values: "ingress: {kind: Deployment}", want: "Deployment"},
+		"with autoscaling": {cluster: announces(pool), values: "ingress: {autoscaling: {enabled: true}}",
+			want: "Deployment"},
+		"an upgrade": {cluster: announces(pool, object("apps/v1", "Deployment", name[1:], "spec: {replicas: 2}")),
+			want: "Deployment"},
+	} {
+		run := installation{cluster: c.cluster, values: c.values, apis: []string{"cilium.io/v2/CiliumLoadBalancerIPPool"}}
+		pod, exists := run.objects(t).pods()[c.want+name]
+		if !exists || (len(pod.Spec.Tolerations) > 0) != (c.want == "DaemonSet") {
+			t.Errorf("%s: the %s exists: %t, with tolerations %v", title, c.want, exists, pod.Spec.Tolerations)
+		}
+	}
+}

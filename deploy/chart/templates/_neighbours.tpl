@@ -9,6 +9,7 @@ promises no order.
 
   otherProxy  a CNI plugin replaces kube-proxy
   healthPort  where the agents answer probes, if they have to leave port 10256 to that plugin
+  ciliumL2    Cilium announces load balancer IPs from any node, whatever their externalTrafficPolicy
   serviceLB   the ServiceLB of k3s needs ports 80 and 443 of the nodes for another Service
 */}}
 {{- define "minato.defaults" -}}
@@ -33,6 +34,10 @@ promises no order.
     {{- else if and (eq .metadata.namespace $svclb) (hasPrefix "svclb-" .metadata.name) (regexMatch `"hostPort":(80|443)\b` $pod) -}}
       {{- $_ := set $found "serviceLB" true -}}
     {{- end -}}
+  {{- end -}}
+
+  {{- if eq (get $cilium "enable-l2-announcements") "true" -}}
+    {{- $_ := set $found "ciliumL2" (include "minato.ciliumAllocates" (dict "root" . "config" $cilium)) -}}
   {{- end -}}
 
   {{- $installed := include "minato.installedConfig" . | fromYaml -}}

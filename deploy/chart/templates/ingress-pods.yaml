@@ -19,6 +19,13 @@
   {{- $_ := set $nodePorts (toString .) $class }}
 {{- end }}
 {{- $name := ternary "minato-ingress" (print "minato-ingress-" $class) (eq $class "minato") }}
+{{- /* Beside Cilium's L2 announcements, every node needs a pod. A Deployment that exists or is configured stays. */}}
+{{- if and (eq ($values.kind | default "auto") "auto") $.Values.found.ciliumL2
+      (not (or ($values.autoscaling | default dict).enabled $values.topologySpreadConstraints))
+      (not (lookup "apps/v1" "Deployment" $.Release.Namespace $name)) }}
+  {{- $_ := set $values "kind" "DaemonSet" }}
+  {{- $_ := set $values "tolerations" ($values.tolerations | default (list (dict "operator" "Exists"))) }}
+{{- end }}
 {{- $selector := dict "app.kubernetes.io/name" "minato-ingress" "minato.io/class" $class }}
 {{- $args := list (print "--ingress-class=" $class) (printf "--ingress-service=%s/%s" $.Release.Namespace $name) }}
 {{- $gateways := include "minato.gatewayAPI" (dict "root" $ "values" $values) }}
