@@ -202,6 +202,13 @@ func (s *Snippet) MayReject() bool {
 	})
 }
 
+// MayRewrite reports whether a step of the snippet may change the path of a request. s may be nil.
+func (s *Snippet) MayRewrite() bool {
+	return s != nil && slices.ContainsFunc(s.Steps, func(step SnippetStep) bool {
+		return step.Rewrite != nil || (step.If != nil && step.If.Then.MayRewrite())
+	})
+}
+
 // FailClosedReasons returns the snippet's FailClosedReason or, if it has none, those of its nested blocks. s may be
 // nil.
 func (s *Snippet) FailClosedReasons() []string {

@@ -153,3 +153,15 @@ func TestALongHeaderIsNotMatchedAgainstALargeExpression(t *testing.T) {
 		}
 	}
 }
+
+func TestComparingVeryManyMatchingExpressionsIsGivenUp(t *testing.T) {
+	var paths []string
+	for n := range 8000 {
+		paths = append(paths, fmt.Sprintf("x Prefix /(q%d)? web", n))
+	}
+	p := New(snapshot(annotate(newIngress(t, "a", paths...), "use-regex", "true"),
+		annotate(newIngress(t, "b", "x Prefix / web"), "limit-rps", "1")))
+	if got := answer(t, p, "x/"); got != "414" {
+		t.Errorf("got %s", got)
+	}
+}

@@ -101,9 +101,11 @@ func TestTwoLoginsOfOneKindCannotBeCombined(t *testing.T) {
 		root, admin *model.AccessControl
 		want        string
 	}{
-		"two passwords":                  {password("one"), password("two"), "400"},
-		"two servers":                    {server("one"), server("two"), "400"},
-		"a password and a server":        {password("one"), server("two"), "web+b"},
+		"two passwords":           {password("one"), password("two"), "400"},
+		"two servers":             {server("one"), server("two"), "400"},
+		"a password and a server": {password("one"), server("two"), "web+b"},
+		"one server with two queries": {server("one"), &model.AccessControl{
+			External: &model.ExternalAuth{Host: "one", Path: model.Template{{Literal: "/?group=admins"}}}}, "web+b"},
 		"one server with two allowlists": {server("one", "10.0.0.0/8"), server("one", "192.0.2.0/24"), "web+b"},
 	} {
 		root, admin := newIngress(t, "a", "x Prefix / web"), newIngress(t, "b", "x Prefix /admin admin")
@@ -126,6 +128,7 @@ func TestAHiddenProtectedPathKeepsItsChecksAndIsReported(t *testing.T) {
 		{"/(.*)(/|$)(.*)(.*)", "/(api|x)/[0-9]+", "/api/1", "web+b", true},
 		{"/api/(.*)", "/api", "/api/1", "web+b", true},
 		{`/.*\.js`, "/api", "/api/users.js", "web+b", true},
+		{"/api/v[0-9]+/health", "/api/v1", "/api/v1/health", "web+b", true},
 		{"/blog/(.*)(.*)", `/.*\.php`, "/blog/a.php", "web+b", false},
 		{"/(?!static)(.*)", "/api", "/api/1", "web+b", false},
 		{"/(.*)", "/admin", "/admin/1", "api", false},
@@ -138,6 +141,8 @@ func TestAHiddenProtectedPathKeepsItsChecksAndIsReported(t *testing.T) {
 		{`/.*\.js`, "/", "/a/b.js", "web", false},
 		{"/()$", "/", "/", "web", false},
 		{"/(?!admin)(.*)", "/", "/shop", "web", false},
+		{"/(api/(?!admin).*)", "/api", "/api/x", "web", false},
+		{"/(css|js|img|fonts|login|health|docs|static|api/public)", "/api", "/api/public", "web", false},
 	} {
 		open := rewriting(newIngress(t, "a", "x Prefix "+c.open+" web"), "/", "1")
 		api := withPassword(newIngress(t, "b", "x Prefix "+c.protected+" api"))
@@ -192,6 +197,51 @@ func TestASpellingThatOnlyAProtectedRewriteLeadsToPassesItsChecks(t *testing.T) 
 	}
 }
 
+func TestAProtectedRewriteInASnippetCountsToo(t *testing.T) {
+	staff := annotate(newIngress(t, "b", "x Prefix /staff web"), "configuration-snippet", "rewrite ^/staff/(.*) /$1 break;")
+	p := New(snapshot(newIngress(t, "a", "x Prefix / web", "x Exact /shop shop"), withPassword(staff)))
+	if got := answer(t, p, "x/shop;x"); got != "web+b" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestAnotherNamespaceGuardsNoRuleWithoutAHost(t *testing.T) {
+	other := withPassword(newIngress(t, "b", "(any) Prefix / theirs"))
+	other.Name.Namespace = "other"
+	p := New(snapshot(rewriting(newIngress(t, "a", "(any) Prefix /(.*) web", "(any) Prefix /shop$ shop"), "/", "1"), other))
+	if got := answer(t, p, "x/shop;x"); got != "web" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestTheHeaderOfACanaryOpensNoHiddenPath(t *testing.T) {
+	canary := newIngress(t, "c", "x Prefix /api/(.*) next")
+	canary.Canary = &model.Canary{Header: "X-New", Cookie: "new"}
+	api := withPassword(newIngress(t, "b", "x Prefix /api api"))
+	open := rewriting(newIngress(t, "a", "x Prefix /api/(.*) web"), "/", "1")
+	wider := rewriting(newIngress(t, "d", "x Prefix /(.*)(.*)(.*) web"), "/", "1")
+
+	for _, p := range []*Plan{New(snapshot(open, api, canary)), New(snapshot(open, api, canary, wider))} {
+		for _, value := range []string{"", "always", "never"} {
+			req := table.Request{Port: IngressPort(false), Host: "x", Path: table.Path{Normalized: "/api/x"}}
+			if guards := p.Lookup(req, func(string) string { return value }).Guards; len(guards) != 1 {
+				t.Errorf("with the value %q, the guards are %v", value, guards)
+			}
+		}
+	}
+}
+
+func TestTheDefaultBodySizeOfATakenOverClassGuardsNothing(t *testing.T) {
+	for class, want := range map[*model.ProxyConfig]string{nil: "files+a", {Class: "nginx"}: "files"} {
+		root := annotate(newIngress(t, "a", "x Prefix / web"), "proxy-body-size", "1m")
+		root.TakenOver, root.TakenOverConfig = class != nil, class
+		p := New(snapshot(root, annotate(newIngress(t, "b", "x Prefix /p/[^/]+/uploads files"), "use-regex", "true")))
+		if got := answer(t, p, "x/p/a%2Fb/uploads"); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
 func TestAHiddenExactPathProtectsOnlyItself(t *testing.T) {
 	p := New(snapshot(rewriting(newIngress(t, "a", "x Prefix /(.*) web"), "/", "1"),
 		withPassword(newIngress(t, "b", "x Exact /api api"))))
@@ -215,7 +265,10 @@ func TestANewerIngressProtectsThePathOfAnOlderOneOnlyInItsNamespace(t *testing.T
 	}{
 		"the same namespace": {func(*model.Ingress) {}, "web+b"},
 		"a taken-over class": {func(i *model.Ingress) { i.TakenOver = true }, "web"},
-		"another namespace":  {func(i *model.Ingress) { i.Name.Namespace, i.SharesHosts = "other", true }, "web"},
+		"a redirect": {func(i *model.Ingress) {
+			i.EditPolicy().StaticResponse = &model.StaticResponse{Status: 301, Location: model.Template{{Literal: "/"}}}
+		}, "web"},
+		"another namespace": {func(i *model.Ingress) { i.Name.Namespace, i.SharesHosts = "other", true }, "web"},
 	} {
 		newer := withPassword(newIngress(t, "b", "x Prefix /admin admin"))
 		c.change(newer)

@@ -61,7 +61,10 @@ func (j *joiner) markLateHosts(e *model.Editor, before map[model.IngressName]*mo
 			continue // a new Ingress is the youngest anyway
 		}
 
-		oldHosts := old.ClaimedHosts()
+		var oldHosts []string
+		if old.DedicatedClass == ing.DedicatedClass { // a class with its own address has its own hosts
+			oldHosts = old.ClaimedHosts()
+		}
 		for _, host := range ing.ClaimedHosts() {
 			_, hadHost := slices.BinarySearch(oldHosts, host)
 			if hadHost && !slices.Contains(old.LateHosts(), host) {

@@ -135,3 +135,36 @@ func TestIngressesShareTheRegexQuotaOfTheirNamespace(t *testing.T) {
 		t.Errorf("after the oldest Ingress is deleted: %s", got)
 	}
 }
+
+func TestTheAliasesOfANeighborCountAgainstTheRegexQuota(t *testing.T) {
+	large := tenantIngress{namespace: "shop", year: 2020, host: "shop.test",
+		path: "(" + strings.Repeat("a{1000}", 30) + ")?", annotation: "nginx.ingress.kubernetes.io/use-regex: 'true'"}
+	aliased := tenantIngress{namespace: "shop", year: 2021, host: "shop.test", path: "other",
+		annotation: "nginx.ingress.kubernetes.io/server-alias: alias.test"}
+
+	b := source.NewBuilder()
+	var answers []string
+	for _, step := range [][]tenantIngress{{large}, {large, aliased}, {large}} {
+		answers = append(answers, servingTenant(planTenants(t, b, step...), "shop.test", "/"))
+	}
+	if got := strings.Join(answers, " "); got != "shop 404 shop" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestAHostCannotBeBroughtAlongFromAClassWithItsOwnAddress(t *testing.T) {
+	b := source.NewBuilder()
+	b.Update(func(b *source.Batch) { b.Restrictions.TakeOverClass = "minato,nginx" })
+	shop := tenantIngress{namespace: "shop", year: 2022, host: "shop.test"}
+	late := tenantIngress{namespace: "late", year: 2020, host: "shop.test"}
+	elsewhere := late
+	elsewhere.annotation = "kubernetes.io/ingress.class: nginx"
+
+	planTenants(t, b, elsewhere, shop)
+	if ing := b.Current().Ingress(model.IngressName{Namespace: "late", Name: "i2020"}); ing.DedicatedClass != "nginx" {
+		t.Fatalf("the class has no address of its own: %+v", ing)
+	}
+	if got := servingTenant(planTenants(t, b, late, shop), "shop.test", "/"); got != "shop" {
+		t.Errorf("%s has the host", got)
+	}
+}

@@ -9,7 +9,6 @@ import (
 	"minato/internal/model"
 	"minato/internal/source/gateway"
 	"minato/internal/source/nginx"
-	"minato/internal/text/regexsize"
 )
 
 // commitIngresses writes the changed Ingresses to e. It does nothing until the Ingresses, IngressClasses and Secrets
@@ -50,15 +49,13 @@ func (j *joiner) commitIngresses(e *model.Editor) {
 // since the last call.
 func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 	stale := map[model.IngressName]struct{}{}
-	for name, old := range j.Ingresses.takeChanges() {
+	changes := j.Ingresses.takeChanges()
+	for name, old := range changes {
 		j.ingressRefs.replaceIngress(old, j.Ingresses.byName[name])
 		j.ingressesByHost.replaceIngress(old, j.Ingresses.byName[name])
-		j.chargeRegexQuota(name)
 		stale[name] = struct{}{}
 	}
-	for _, ref := range j.regexQuota.Settle() {
-		stale[ref.ObjectName] = struct{}{}
-	}
+	j.updateRegexQuota(changes, stale)
 
 	classes := j.IngressClasses.takeChanges()
 	secrets := j.Secrets.takeChanges()
@@ -97,29 +94,6 @@ func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 		}
 	}
 	return stale
-}
-
-// chargeRegexQuota records what an Ingress that has changed, or was deleted, needs of its namespace's quota. Every path
-// counts, because another Ingress can turn it into a regular expression.
-func (j *joiner) chargeRegexQuota(name model.IngressName) {
-	meta := model.ObjectMeta{Ref: ingressRef(name)}
-	var steps, aliases int
-	if ing := j.Ingresses.byName[name]; ing != nil {
-		meta.Created = ing.Created
-		for _, rule := range ing.Rules {
-			if rule.IsAlias {
-				aliases++
-			}
-			for _, path := range rule.Paths {
-				steps += regexsize.Expansion(path.Path)
-			}
-		}
-	}
-	j.regexQuota.Set(meta, steps*(1+aliases)) // each alias compiles the paths again
-}
-
-func ingressRef(name model.IngressName) model.ObjectRef {
-	return model.ObjectRef{Kind: "Ingress", ObjectName: name}
 }
 
 // hasKey returns a function that reports whether m contains a name.

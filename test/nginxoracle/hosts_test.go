@@ -111,7 +111,7 @@ func TestSeveralIngressesOfAHost(t *testing.T) {
 		"another question to one server": {services: []string{"sso"},
 			manifests: ingress("a", pairs("auth-url="+ssoURL+"/check"), root) +
 				ingress("b", pairs("auth-url="+ssoURL+"/check | auth-snippet=proxy_set_header X-Group admins;"), api),
-			requests: []request{ask("/api.php", "400").unlikeNginx(beginnings)}},
+			requests: []request{ask("/api.php", "200").expecting("sso#2 header X-Group", "admins").unlikeNginx(beginnings)}},
 		"limits for paths without a rule": {keys: pairs("block-user-agents=bot"),
 			manifests: ingress("a", pairs("limit-rpm=1 | limit-burst-multiplier=1"), api),
 			requests:  []request{ask("/", "403", "User-Agent: bot"), ask("/", "404"), ask("/", "404"), ask("/", "503")}},

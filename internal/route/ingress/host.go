@@ -231,7 +231,8 @@ func (h *hostBuilder) addPath(ing *model.Ingress, path model.IngressPath, useReg
 	// A newer Ingress cannot take a path from an older one, but it can protect that path within its namespace.
 	existing := h.ruleWithMatch(r.Match)
 	isNeighbor := existing != nil && existing.Source != r.Source && existing.Source.Namespace == r.Source.Namespace
-	if isNeighbor && !ing.TakenOver && r.IsProtected() {
+	redirects := r.Policy.StaticResponse != nil && len(r.Policy.StaticResponse.Location) > 0
+	if isNeighbor && !ing.TakenOver && r.IsProtected() && !redirects {
 		existing.duplicates = append(existing.duplicates, r)
 	}
 	h.claimPath(r)
@@ -254,8 +255,12 @@ func (h *hostBuilder) claimPath(r *ruleBuilder) {
 	finding := model.PathTaken.Sharedf("%s path %q of %s already belongs to the older %s; choose another host or path",
 		r.Type, r.OriginalPath, h.describeHost(), existing.Source)
 	if slices.Contains(existing.duplicates, r) {
-		finding = model.PathTaken.Findingf("%s path %q of %s already belongs to the older %s, so this Ingress only adds "+
-			"its checks to that rule; merge the two", r.Type, r.OriginalPath, h.describeHost(), existing.Source)
+		effect := "this Ingress only adds its checks to that rule"
+		if existing.HasOtherLogin(&r.Rule) {
+			effect = "its requests get error 400, because the two logins cannot be combined"
+		}
+		finding = model.PathTaken.Findingf("%s path %q of %s already belongs to the older %s, so %s; merge the two",
+			r.Type, r.OriginalPath, h.describeHost(), existing.Source, effect)
 	}
 	h.addFinding(r.ingress.Name, finding.CausedBy(existing.Source.Kind, existing.Source.ObjectName))
 }

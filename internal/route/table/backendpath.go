@@ -51,6 +51,7 @@ func (l *Listener) guardBackendPath(
 		if selector.useNativeVariant {
 			host = cmp.Or(host.NativeVariant, host)
 		}
+		host = cmp.Or(host.partitionOf(result.partitionNamespace), host)
 		if !budget.spend(host.Rules.costs.work(path, DefaultVariables)) {
 			result.rejectAsAmbiguous(nil)
 			return true
@@ -120,6 +121,8 @@ func (r *Rule) couldSend(target *Backend, path string) bool {
 	for _, backend := range r.Backends {
 		switch change := r.pathModifier(&backend); {
 		case !backend.hasSameServer(target):
+		case r.Policy.Snippet.MayRewrite():
+			return true
 		case change == nil && len(r.Rewrite) == 0:
 			keepsPath = true
 		case change == nil && hasPrefix(r.Rewrite[0].Literal), change != nil && hasPrefix(change.Value):

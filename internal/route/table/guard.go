@@ -53,7 +53,7 @@ func (r *Rule) isReroutedAfterSnippets() bool {
 // addGuard makes the request pass the checks of guard, which may be nil. It rejects the request if they cannot be
 // combined with those that it must pass already.
 func (r *Result) addGuard(guard *Rule) {
-	if guard == nil || (!guard.RestrictsAccess() && guard.Policy.Limits == nil && guard.Policy.MaxBody == 0) {
+	if guard == nil || !guard.hasChecks() {
 		return
 	}
 
@@ -65,18 +65,25 @@ func (r *Result) addGuard(guard *Rule) {
 	case guard.BlocksAll():
 		r.Rule = guard
 		r.Guards = nil
-	case anyRule(guard.hasOtherLogin):
+	case anyRule(guard.HasOtherLogin):
 		r.rejectAsAmbiguous(guard)
 	default:
 		r.Guards = append(slices.Clip(r.Guards), guard)
 	}
 }
 
+// hasChecks reports whether the rule can refuse a request. In a taken-over class, a body size alone does not count,
+// because every rule there has one by default.
+func (r *Rule) hasChecks() bool {
+	limitsSize := r.Policy.MaxBody > 0 && !r.ProxyConfig.IsTakenOver()
+	return r.RestrictsAccess() || r.Policy.Limits != nil || limitsSize
+}
+
 // AdoptGuards adds the access control of the guards in next, the result of the same request after an update.
 func (r *Result) AdoptGuards(next Result) {
 	for _, guard := range next.Guards {
 		// If the update replaces a login, the current one stays until the update is complete.
-		replacesLogin := guard.hasOtherLogin(r.Rule) || slices.ContainsFunc(r.Guards, guard.hasOtherLogin)
+		replacesLogin := guard.HasOtherLogin(r.Rule) || slices.ContainsFunc(r.Guards, guard.HasOtherLogin)
 		isCurrent := slices.ContainsFunc(r.Guards, func(current *Rule) bool { return current.AtLeastAsStrict(guard) })
 		if !replacesLogin && !isCurrent && !r.Rule.AtLeastAsStrict(guard) {
 			r.addGuard(guard)
@@ -98,9 +105,9 @@ func (r *Rule) covers(other *Rule) bool {
 	return coversRate && coversSize && r.AtLeastAsStrict(other)
 }
 
-// hasOtherLogin reports whether two rules ask for different logins of the same kind. These cannot be combined: a client
-// sends only one password, and a backend gets only one identity.
-func (r *Rule) hasOtherLogin(other *Rule) bool {
+// HasOtherLogin reports whether two rules ask for different logins of the same kind. These cannot be combined: a client
+// sends only one password, and a backend gets only one identity. One server can be asked twice.
+func (r *Rule) HasOtherLogin(other *Rule) bool {
 	a, b := r.Policy.Access, other.Policy.Access
 	if a == nil || b == nil {
 		return false
@@ -109,7 +116,10 @@ func (r *Rule) hasOtherLogin(other *Rule) bool {
 	if a.Basic != nil && b.Basic != nil && !r.hasSamePasswords(other) {
 		return true
 	}
-	return a.External != nil && b.External != nil && !(sameAuthRequest(a.External, b.External) && r.SameAuthPool(other))
+	if a.External == nil || b.External == nil {
+		return false
+	}
+	return a.External.Host != b.External.Host || a.External.HTTPS != b.External.HTTPS || !r.SameAuthPool(other)
 }
 
 // rejectAsAmbiguous turns r into a 400 response, because the request could also belong to other, which may be nil.

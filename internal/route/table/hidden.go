@@ -16,7 +16,7 @@ type hidingIndex struct {
 	samples [][]string // typical paths of each rule, up to the last protected one
 }
 
-func newHidingIndex(ordered []*Rule) *hidingIndex {
+func newHidingIndex(ordered []*Rule, costs *costIndex) *hidingIndex {
 	firstRegex := slices.IndexFunc(ordered, func(r *Rule) bool { return r.Type == model.PathRegex })
 	if firstRegex < 0 {
 		return nil
@@ -38,8 +38,9 @@ func newHidingIndex(ordered []*Rule) *hidingIndex {
 	}
 
 	index := &hidingIndex{samples: make([][]string, end)}
+	var budget workBudget
 	for pos := firstRegex; pos < end; pos++ {
-		index.samples[pos] = ordered[pos].samplePaths()
+		index.samples[pos] = ordered[pos].samplePaths(costs.paths[pos], &budget)
 	}
 	return index
 }
@@ -59,7 +60,13 @@ func (h *Host) guardHiddenRules(result *Result, path string, clientPath Path, va
 	}
 
 	var budget workBudget
-	for _, hidden := range slices.Concat(result.Rule.Duplicates, h.Rules.hiddenBy(winner, path, vars, &budget)) {
+	guards := slices.Concat(result.Rule.Duplicates, h.Rules.hiddenBy(winner, path, vars, &budget))
+	if !budget.spend(0) {
+		result.Rule = result.Rule.rejectionRule(tooCostlyResponse)
+		return
+	}
+
+	for _, hidden := range guards {
 		// The rule's snippet may reject the request too. Run it on a host in which nothing hides the rule.
 		if hidden.Policy.Snippet.DependsOnRequest() {
 			alone := Host{Rules: NewRules(hidden)}
@@ -72,7 +79,8 @@ func (h *Host) guardHiddenRules(result *Result, path string, clientPath Path, va
 	}
 }
 
-// hiddenBy returns the protected rules that winner hides for a request. winner may be nil.
+// hiddenBy returns the protected rules that winner hides for a request. The result is incomplete if the budget is used
+// up. winner may be nil.
 func (r Rules) hiddenBy(winner *Rule, path string, vars Variables, budget *workBudget) (hidden []*Rule) {
 	if r.hiding == nil || winner == nil || winner.Type != model.PathRegex {
 		return nil
@@ -86,10 +94,21 @@ func (r Rules) hiddenBy(winner *Rule, path string, vars Variables, budget *workB
 	// Follow the rules that would get the request if those before them did not exist. One of these may be an exception
 	// from a later rule, although winner is none.
 	matched := append(make([]int, 0, 4), start)
-	for pos := start + 1; pos < len(candidates); pos++ {
+	for pos := start + 1; pos < len(candidates) && budget.spend(len(matched)); pos++ {
 		rule := candidates[pos]
+		if !rule.claims(path, vars) {
+			continue
+		}
+
+		// Any client can send the header of a canary. So a rule that only varies a later one counts as that one.
+		isVariant := func(earlier int) bool { return candidates[earlier].isVariantOf(rule) }
+		if i := slices.IndexFunc(matched, isVariant); i >= 0 {
+			matched[i] = pos
+			continue
+		}
+
 		isException := func(earlier int) bool { return r.isBelow(earlier, pos, budget) }
-		if !rule.claims(path, vars) || slices.ContainsFunc(matched, isException) {
+		if slices.ContainsFunc(matched, isException) {
 			continue
 		}
 
@@ -103,6 +122,13 @@ func (r Rules) hiddenBy(winner *Rule, path string, vars Variables, budget *workB
 		matched = append(matched, pos)
 	}
 	return hidden
+}
+
+// isVariantOf reports whether r has the same path as other, and lacks none of its checks.
+func (r *Rule) isVariantOf(other *Rule) bool {
+	isOpen := !other.IsProtected() && len(other.Duplicates) == 0
+	sameChecks := r.Source == other.Source && r.Policy == other.Policy
+	return r.Type == other.Type && r.Path == other.Path && (isOpen || sameChecks)
 }
 
 // claims reports whether the rule's checks are meant for a request, even if a regular expression takes it.
@@ -196,11 +222,13 @@ func (r Rules) findHiddenPath(winner, protected int, budget *workBudget) (path s
 		return "", false
 	}
 
-	// Try the protected rule's own paths. Then try the winner's below them, such as "/api/.js" for "/.*\.js".
+	// Try the protected rule's own paths. Then try the winner's below them, such as "/api/.js" for "/.*\.js", and with
+	// their first segments replaced, such as "/v1/health" for "/v[0-9]/health".
 	paths := slices.Clip(r.hiding.samples[protected])
 	for _, outer := range r.hiding.samples[protected] {
 		for _, inner := range r.hiding.samples[winner] {
-			paths = append(paths, strings.TrimSuffix(outer, arbitrarySubpath)+inner)
+			root := strings.TrimSuffix(outer, arbitrarySubpath)
+			paths = append(paths, root+inner, root+trimSegments(inner, strings.Count(root, "/")))
 		}
 	}
 
@@ -226,8 +254,11 @@ func (r Rules) findHiddenPath(winner, protected int, budget *workBudget) (path s
 
 // Finding tells the owners of both rules what happens to the lost requests. place names their host.
 func (h HiddenRule) Finding(place string) model.Finding {
+	effect := "minato still applies the hidden rule's checks to them, but other controllers do not"
+	if h.Winner.HasOtherLogin(h.Rule) {
+		effect = "minato answers them with error 400, because the two logins cannot be combined"
+	}
 	return model.PathHidden.Findingf("path %q of %s hides the protected path %q of %s on %s, so it gets the requests "+
-		"for %s; minato still applies the hidden rule's checks to them, but other controllers do not",
-		h.Winner.OriginalPath, h.Winner.Source, h.Rule.OriginalPath, h.Rule.Source, place, h.Path).
+		"for %s; %s", h.Winner.OriginalPath, h.Winner.Source, h.Rule.OriginalPath, h.Rule.Source, place, h.Path, effect).
 		Fixf("make the protected path the longer regular expression, or narrow the other one")
 }

@@ -27,12 +27,8 @@ const maxUnindexedRules = 8
 
 // NewRules returns a list of the given rules, in the given order. The caller must not modify them afterwards.
 func NewRules(ordered ...*Rule) Rules {
-	return Rules{
-		ordered: ordered,
-		index:   newPathIndex(ordered),
-		costs:   newCostIndex(ordered),
-		hiding:  newHidingIndex(ordered),
-	}
+	costs := newCostIndex(ordered)
+	return Rules{ordered: ordered, index: newPathIndex(ordered), costs: costs, hiding: newHidingIndex(ordered, costs)}
 }
 
 func newPathIndex(ordered []*Rule) *pathIndex {

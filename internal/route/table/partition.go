@@ -6,16 +6,24 @@ import "slices"
 // here, and otherwise the namespace that best matches the request's normalized path. Only if the request contains an
 // escaped backslash or control character is path matched instead.
 func (h *Host) selectPartition(namespace string, req *Request, path string, vars Variables) *Host {
-	for _, partition := range h.NamespacePartitions {
-		if partition.OwnerNamespace == namespace {
-			return partition
-		}
+	if partition := h.partitionOf(namespace); partition != nil {
+		return partition
 	}
 
 	if req.Path.HasUnsafeEscapes {
 		return h.partitionFor(req, path, vars)
 	}
 	return h.partitionFor(req, req.Path.Normalized, vars)
+}
+
+// partitionOf returns the rules of a namespace, or nil if the host is not shared or has none of that namespace.
+func (h *Host) partitionOf(namespace string) *Host {
+	for _, partition := range h.NamespacePartitions {
+		if partition.OwnerNamespace == namespace {
+			return partition
+		}
+	}
+	return nil
 }
 
 // partitionFor returns the rules of the namespace that has the best match for path. If no rule matches, it prefers the

@@ -138,6 +138,15 @@ func parseRewrittenPath(path string) (Path, error) {
 	return ParsePath(escapeUnsafe(escaped, ""))
 }
 
+// trimSegments removes the first n non-empty segments of a path.
+func trimSegments(path string, n int) string {
+	for range n {
+		path = strings.TrimLeft(path, "/")
+		path = path[strings.IndexByte(path+"/", '/'):] // the appended "/" covers the last segment
+	}
+	return path
+}
+
 func mergeSlashes(path string) string {
 	for strings.Contains(path, "//") {
 		path = strings.ReplaceAll(path, "//", "/")

@@ -52,17 +52,13 @@ func (r *Rule) hasSamePasswords(other *Rule) bool {
 	return r.Source.Namespace == other.Source.Namespace && r.Policy.Access.Basic.Secret == other.Policy.Access.Basic.Secret
 }
 
-// sameAuthRequest reports whether a and b send the same request to an authentication server.
-func sameAuthRequest(a, b *model.ExternalAuth) bool {
-	return a.Host == b.Host && a.HTTPS == b.HTTPS && a.Method == b.Method && slices.Equal(a.Path, b.Path) &&
-		reflect.DeepEqual(a.RequestHeaders, b.RequestHeaders) && reflect.DeepEqual(a.Filter, b.Filter)
-}
-
 // externalAuthAtLeastAsStrict reports whether a is at least as strict as b. Both must send the same request to the
 // authentication server. Also, a must take all the headers from the response that b takes, so that clients cannot forge
 // them.
 func externalAuthAtLeastAsStrict(a, b *model.ExternalAuth) bool {
-	if !sameAuthRequest(a, b) {
+	sameRequest := a.Host == b.Host && a.HTTPS == b.HTTPS && a.Method == b.Method && slices.Equal(a.Path, b.Path) &&
+		reflect.DeepEqual(a.RequestHeaders, b.RequestHeaders) && reflect.DeepEqual(a.Filter, b.Filter)
+	if !sameRequest {
 		return false
 	}
 	// If a caches the server's answers, b must cache them in the same way.

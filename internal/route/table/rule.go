@@ -221,11 +221,7 @@ func (r *Rule) ApplyPathChange(path Path, change *model.PathModifier) string {
 	changed := EscapePath(change.Value)
 	if change.ReplacePrefixOnly {
 		// Remove the prefix by counting its segments, because the client may have escaped them in any way.
-		rest := path.Escaped
-		for range strings.Count(r.Path, "/") {
-			rest = strings.TrimLeft(rest, "/")
-			rest = rest[strings.IndexByte(rest+"/", '/'):] // drop one segment; the appended "/" covers the last segment
-		}
+		rest := trimSegments(path.Escaped, strings.Count(r.Path, "/"))
 		changed = strings.TrimSuffix(changed, "/") + rest
 	}
 	return "/" + strings.TrimLeft(changed, "/") // a backend could take "//a" for a host name; see ParsePath

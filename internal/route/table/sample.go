@@ -1,37 +1,39 @@
 package table
 
 import (
+	"regexp"
 	"regexp/syntax"
 	"slices"
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/text/regexsize"
 )
 
 const (
 	arbitraryChar    = '!'    // stands for any character; rules hardly ever name it
 	arbitrarySubpath = "/!/!" // stands for everything below a path
-	maxSamples       = 8
+	maxSamples       = 32
 	maxSampleLength  = 256
 )
 
 // samplePaths returns a few typical paths of the rule. Each is as general as possible, so "/api" gives "/api/!/!".
-func (r *Rule) samplePaths() []string {
+// cost is that of its expression. It returns fewer paths if the budget is used up.
+func (r *Rule) samplePaths(cost regexsize.Cost, budget *workBudget) []string {
 	if r.WasExact {
 		return []string{r.OriginalPath}
 	}
 
 	roots := []string{r.Path}
 	if r.Type == model.PathRegex {
-		tree, _ := syntax.Parse(r.Regexp.String(), syntax.Perl) // it has been compiled, so it is valid
-		roots = sampleMatches(tree)
+		roots = sampleMatches(r.syntaxTree())
 	}
 
 	var samples []string
 	for _, root := range roots {
 		sample := "/" + strings.TrimPrefix(root, "/")
 		subpath := strings.TrimSuffix(sample, "/") + arbitrarySubpath
-		if len(sample) > maxSampleLength {
+		if len(sample) > maxSampleLength || !budget.spend(cost.Work(subpath)) {
 			continue
 		}
 		if r.mayMatchPath(subpath) {
@@ -42,6 +44,21 @@ func (r *Rule) samplePaths() []string {
 		}
 	}
 	return samples
+}
+
+// lookAround matches a look-ahead or look-behind that has at most one level of groups inside.
+var lookAround = regexp.MustCompile(`\(\?<?[!=]([^()]|\([^()]*\))*\)`)
+
+// syntaxTree parses the rule's expression. Of a backtracking expression, it keeps as much as RE2 understands.
+func (m *Match) syntaxTree() *syntax.Regexp {
+	if m.BacktrackingRegexp != nil {
+		if tree, err := syntax.Parse(lookAround.ReplaceAllString(m.Path, ""), syntax.Perl); err == nil {
+			return tree
+		}
+	}
+
+	tree, _ := syntax.Parse(m.Regexp.String(), syntax.Perl) // it has been compiled, so it is valid
+	return tree
 }
 
 // mayMatchPath is like MatchesPath, but tries only the quick filter of a backtracking expression.

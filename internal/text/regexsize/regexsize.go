@@ -21,13 +21,21 @@ const (
 		"the regular expressions of a namespace, and older objects come first"
 )
 
-// wideClassRE matches character classes that go beyond ASCII, such as \pL. Each takes milliseconds to parse.
-var wideClassRE = regexp.MustCompile(`\\[pP]|-\\x\{|-[^\x00-\x7f]`)
+// wideRangeRE matches the end of a range that goes beyond ASCII.
+var wideRangeRE = regexp.MustCompile(`-\\x\{|-[^\x00-\x7f]`)
+
+// countWideClasses counts the character classes that may go beyond ASCII, such as \pL. Each takes milliseconds to
+// parse.
+func countWideClasses(expression string) int {
+	_, afterBracket, _ := strings.Cut(expression, "[") // before it, as in "/wir-über-uns", a hyphen forms no range
+	ranges := wideRangeRE.FindAllStringIndex(afterBracket, -1)
+	return len(ranges) + strings.Count(expression, `\p`) + strings.Count(expression, `\P`)
+}
 
 // Estimate returns roughly how many instructions a regular expression compiles to.
 func Estimate(expression string) int {
 	const wideClassSize = 2000
-	size := wideClassSize * len(wideClassRE.FindAllStringIndex(expression, -1))
+	size := wideClassSize * countWideClasses(expression)
 	// Without a repetition such as {100}, the length of the text is a good enough estimate.
 	if size > MaxPerObject || !strings.Contains(expression, "{") {
 		return size + len(expression)

@@ -12,6 +12,8 @@ func TestOnlyRepetitionsAndWideClassesExpand(t *testing.T) {
 		"a{2}":           0,
 		"a{1000}":        1993,
 		"(a{30}){30}":    1849,
+		"/wir-über-uns":  0,
+		"[a-ü]":          2000,
 		`\pL`:            2000,
 		"(?!x)[a-z]{99}": 0, // the backtracking matcher does not expand it
 	} {
