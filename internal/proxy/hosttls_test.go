@@ -162,7 +162,8 @@ func TestOnlyATrustedProxyMayDescribeAClientCertificate(t *testing.T) {
 	})
 
 	s, target := startSite(t, nil), freeTarget(t)
-	s.open(target, gatewayAt("g", 80, target, plainListener), serviceAt("a", told), routeTo("g", "HTTPRoute", "r", to("a")))
+	s.open(target, gatewayAt("g", 80, target, plainListener), serviceAt("a", told),
+		routeTo("g", "HTTPRoute", "r", to("a")))
 	begins(t, "a Gateway", askOver(connect(t, at(target)), forged), "200 [] [] [1]")
 	s.stop()
 

@@ -60,7 +60,8 @@ func TestANamespaceCannotAnswerForATopLevelDomain(t *testing.T) {
 		})
 
 		pool := planPool(table.PoolName{Service: svc.Name, Port: 80, SearchesNamespaces: c.takenOver}, snapshot)
-		if got := New(snapshot).Resolve(pool.AddrToResolve(), model.TCP, "cluster.local", true); got.IsService != c.isService {
+		got := New(snapshot).Resolve(pool.AddrToResolve(), model.TCP, "cluster.local", true)
+		if got.IsService != c.isService {
 			t.Errorf("%+v: %+v", c, got)
 		}
 	}
