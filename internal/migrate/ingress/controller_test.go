@@ -104,7 +104,7 @@ func TestVerdictsAboutProtection(t *testing.T) {
 		{objects: all{onSite("shop", "site", `/a\Kb`, "use-regex", "true", "configuration-snippet", "return 403;")},
 			want: Closed, says: "an expression that minato does not support"},
 		{objects: all{onSite("shop", "site", "/api", "allowlist-source-range", office),
-			onSite("shop", "all", "/(.*)", "rewrite-target", "/$1")}, want: Works, says: `hides the protected path "/api"`},
+			onSite("shop", "all", "/(.*)", "rewrite-target", "/$1")}, want: Differs, says: `hides the protected path "/api"`},
 	} {
 		client := cluster()
 		for _, o := range c.objects {
