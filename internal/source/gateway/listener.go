@@ -60,6 +60,9 @@ func (j *resolveJob) readListeners(owner *vertex, api []v1.Listener) *listenerLi
 			j.readListenerAuth(list, l, entry.Filters.Requests)
 		}
 
+		if !j.isForOtherController {
+			l.refusal = cmp.Or(l.refusal, owner.prunedFiltersProblem(l.Ref.Name))
+		}
 		l.refusal = cmp.Or(l.refusal, list.restrictions.failClosedProblem(l.Ref.Name))
 		list.items = append(list.items, l)
 	}

@@ -75,6 +75,7 @@ type spec struct {
 	labels               string              // as "a=b,c=d", so that objects can share one string
 	annotations          *parsedAnnotations  // nil if no annotation is relevant
 	newerAPIRestrictions map[string][]string // Gateway API 1.7 fields that restrict access, by listener
+	prunedListeners      []string            // the listeners whose filters the API server has pruned
 
 	class       *v1.GatewayClassSpec
 	gateway     *v1.GatewaySpec
@@ -131,6 +132,7 @@ func Convert(u *unstructured.Unstructured, restrictsAccess func(key, value strin
 
 	if s.gateway != nil || s.listenerSet != nil {
 		s.newerAPIRestrictions = newerFieldRestrictions(u)
+		s.prunedListeners = findPrunedListeners(u)
 	}
 	return &Object{spec: s, reportedStatus: readStatus(u, ref.Namespace)}, err
 }
