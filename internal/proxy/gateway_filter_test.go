@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -213,20 +214,36 @@ func TestAWebSocketOutlivesTheTimeoutOfItsRoute(t *testing.T) {
 	begins(t, "after the limit", got, "echo late")
 }
 
+// GEP-1619: a session chooses the endpoint within a backend, and never the backend.
 func TestRoutesKeepSessions(t *testing.T) {
-	share := func(name string) string {
-		return "{name: a" + name + ", port: 80, " +
-			filterOf("RequestHeaderModifier", "set: [{name: X-Test, value: v"+name+"}]") + "},"
+	services := serviceAt("a", saying(t, "a1"), saying(t, "a2"), saying(t, "a3")) +
+		serviceAt("b", saying(t, "b1"), saying(t, "b2"), saying(t, "b3"))
+	s, target := startSite(t, nil), freeTarget(t)
+	session := "stale"
+	visit := func(weightOfA, weightOfB int) (endpoints []string, cookies int) {
+		s.open(target, services, gatewayAt("g", 80, target, plainListener), routeTo("g", "HTTPRoute", "r",
+			"{sessionPersistence: {sessionName: s}, backendRefs: ["+weighted("a", weightOfA)+", "+weighted("b", weightOfB)+"]}"))
+		for range 64 {
+			res, endpoint := s.send(http.MethodGet, "http://x/a/b", "Cookie: s="+session)
+			endpoints = append(endpoints, endpoint)
+			for _, cookie := range res.Cookies() {
+				session = cookie.Value
+				cookies++
+			}
+		}
+		slices.Sort(endpoints)
+		return slices.Compact(endpoints), cookies
 	}
-	s := startRoutes(t, "{sessionPersistence: {sessionName: s}, backendRefs: ["+share("1")+share("2")+"]}",
-		serviceAt("a1", echo(t)), serviceAt("a2", echo(t)))
-	res, first := s.send(http.MethodGet, "http://x/a/b")
-	if len(res.Cookies()) != 1 || res.Cookies()[0].Path != "/" {
-		t.Fatalf("the cookies are %v", res.Cookies())
+
+	both, cookies := visit(1, 1)
+	if len(both) != 2 || both[0][0] != 'a' || both[1][0] != 'b' || cookies != 2 || strings.Contains(session, "stale") {
+		t.Fatalf("got %v and %d cookies, last %q; want one endpoint and one cookie for each backend", both, cookies, session)
 	}
-	for range 20 {
-		_, got := s.send(http.MethodGet, "http://x/a/b", "Cookie: s="+res.Cookies()[0].Value)
-		begins(t, "with the cookie", got, first)
+	if got, _ := visit(1, 0); !slices.Equal(got, both[:1]) {
+		t.Errorf("without a weight for b: got %v, want %v", got, both[:1])
+	}
+	if got, _ := visit(0, 1); !slices.Equal(got, both[1:]) {
+		t.Errorf("without a weight for a: got %v, want %v", got, both[1:])
 	}
 }
 

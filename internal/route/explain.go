@@ -228,6 +228,14 @@ func (e *Explanation) addForwardingDetails(path table.Path) {
 	}
 
 	policy := e.Rule.Policy
+	// As in ingress-nginx, a session takes precedence over the weights of an Ingress and its canary.
+	for i, backend := range e.Rule.Backends {
+		keepsSessions := policy.Affinity != nil && (i == 0 || !policy.Affinity.NoCookieForCanary)
+		if keepsSessions && backend.Weight == 0 {
+			e.Outcome += fmt.Sprintf("; clients with a session at %s stay there", backend)
+		}
+	}
+
 	// The default backend serves the request, so skip the notes on custom errors and mirrors.
 	if e.Pool.Name == e.Rule.ErrorPool.OrZero() && policy.DefaultBackend.Service != "" {
 		e.Outcome += fmt.Sprintf("; that is the default backend %s, because no other one is ready", e.Pool.Name)

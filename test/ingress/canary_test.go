@@ -469,6 +469,21 @@ func TestALegacyCanaryStartsNoSession(t *testing.T) {
 	r.wantFindings()
 }
 
+// As in ingress-nginx, and unlike on a Gateway.
+func TestASessionStaysAtACanaryWithoutAWeight(t *testing.T) {
+	main := storefront("shop", "affinity=cookie")
+	r := startRelease(t, shopServices, main, argoCanary(main, "web", "canary-weight=0", "canary-by-header=X-Canary"))
+
+	response, _ := r.send(http.MethodGet, "http://shop.test/", "X-Canary: always")
+	session, _, _ := strings.Cut(response.Header.Get("Set-Cookie"), ";")
+	r.wantAll("shop/web-canary", "http://shop.test/", "Cookie: "+session)
+
+	const want = "clients with a session at shop/web-canary"
+	if got := r.explain("http://shop.test/").Reason; !strings.Contains(got, want) {
+		t.Errorf("explain says %q, want %q", got, want)
+	}
+}
+
 func TestCanaryBehaviorHasNoEffectOnAMainIngress(t *testing.T) {
 	main := storefront("shop", "affinity=cookie", "affinity-canary-behavior=legacy")
 	r := startRelease(t, shopServices, main, argoCanary(main, "web", "canary-by-header=X-Canary"))

@@ -31,6 +31,9 @@ func setAffinityCookie(x *exchange) {
 		HttpOnly: true,
 		Secure:   affinity.Secure || x.scheme == "https",
 	}
+	if x.gateway != nil {
+		cookie.Value = x.withOtherSessions(endpointID)
+	}
 	switch affinity.SameSite {
 	case "None":
 		cookie.SameSite = http.SameSiteNoneMode

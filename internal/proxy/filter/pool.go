@@ -18,7 +18,10 @@ func choosePool(x *exchange) bool {
 
 	x.configureCall()
 
-	backend := x.backendForAffinityCookie()
+	var backend *table.Backend
+	if x.gateway == nil {
+		backend = x.backendForAffinityCookie()
+	}
 	if backend == nil {
 		backend = x.rule.ChooseBackend(rand.Int())
 	}
@@ -48,6 +51,9 @@ func choosePool(x *exchange) bool {
 	x.backendID = x.pool.BackendID()
 	if !x.pool.Ready() {
 		return x.handleEmptyPool()
+	}
+	if x.gateway != nil && x.call.EndpointID != "" {
+		x.call.EndpointID = x.sessionInPool(x.call.EndpointID)
 	}
 
 	// A backend such as a canary may set its own key for consistent hashing. Ignore it if a fallback pool is used.
@@ -97,7 +103,7 @@ func (x *exchange) handleEmptyPool() (answered bool) {
 }
 
 // backendForAffinityCookie returns the backend that contains the endpoint from the client's affinity cookie, or nil if
-// there is none. Session affinity takes precedence over weights.
+// there is none. On an Ingress, session affinity takes precedence over weights, as in ingress-nginx.
 func (x *exchange) backendForAffinityCookie() *table.Backend {
 	if x.call.EndpointID == "" {
 		return nil
