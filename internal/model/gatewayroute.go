@@ -138,6 +138,13 @@ type AuthFilter struct {
 	Headers           []string // request headers that are sent to the auth server
 	MaxBody           int64    // larger request bodies are rejected; 0 sends no body to the auth server
 	AfterHeaderFilter bool     // the filter runs after RequestHeaderModifier
+	IsOAuth2Proxy     bool     // the server seems to be oauth2-proxy, which has public pages of its own
+}
+
+// IsOAuth2ProxyHeader reports whether a header is one of X-Auth-Request-*, in which oauth2-proxy names the user.
+func IsOAuth2ProxyHeader(name string) bool {
+	const prefix = "X-Auth-Request-"
+	return len(name) > len(prefix) && strings.EqualFold(name[:len(prefix)], prefix)
 }
 
 // IsConnectionHeader reports whether a header is hop-by-hop or frames a message. Only the proxy itself may write it.

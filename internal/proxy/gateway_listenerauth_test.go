@@ -36,6 +36,8 @@ func mockOAuth2Proxy(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, r.URL.Query().Get("state"), http.StatusFound)
 	case loggedIn:
 		w.Header().Set("X-Auth-Request-User", "ada")
+	case r.URL.Path == "/webhook": // --skip-auth-route=^/webhook$
+		fmt.Fprint(w, "Authenticated")
 	default:
 		// The identity provider would send the client on to this address.
 		http.Redirect(w, r, "http://x/oauth2/callback?code=1&state="+r.URL.EscapedPath(), http.StatusFound)
@@ -62,9 +64,10 @@ func checkOAuth2Listener(t *testing.T, server string, logIn func(location string
 
 	const forged = "X-Auth-Request-User: root\r\nX-Auth-Request-Groups: admins\r\n"
 	for want, paths := range map[string]string{
-		"403": "/robots.txt /robots.txt?a /ping /ready /oauth2/static/css/all.min.css //robots.txt /a/../robots.txt " +
-			"/a/%2e%2e/ping /./ping /oauth2/../robots.txt",
-		"302": "/ /admin /oauth2/ /oauth2 /oauth2/start /robots.txt/../admin /ping/%2E%2E/admin /oauth2/../admin " +
+		"403": "/webhook",
+		"302": "/robots.txt /robots.txt?a /ping /ready /oauth2/static/css/all.min.css //robots.txt /a/../robots.txt " +
+			"/a/%2e%2e/ping /./ping /oauth2/../robots.txt " +
+			"/ /admin /oauth2/ /oauth2 /oauth2/start /robots.txt/../admin /ping/%2E%2E/admin /oauth2/../admin " +
 			"/oauth2/static/../../admin /ping%2Fadmin /%2Fping /oauth2%2Fstatic/css/all.min.css /ping;a",
 		"400": "/oauth2/..%2Fadmin /oauth2/static/%2e%2e%2f%2e%2e%2fadmin /admin%2F..%2Fping /ping/..;/admin /../ping",
 	} {
@@ -94,10 +97,9 @@ func checkOAuth2Listener(t *testing.T, server string, logIn func(location string
 	begins(t, "after the callback", visit(logIn(visit("/admin"))), "/admin")
 
 	for path, want := range map[string]string{
-		"/admin":           `200 app /admin ["ada"] []`,
-		"/ping/../admin":   `200 app /admin ["ada"] []`,
-		"/robots.txt":      "403",
-		"/oauth2/userinfo": "403",
+		"/admin":         `200 app /admin ["ada"] []`,
+		"/ping/../admin": `200 app /admin ["ada"] []`,
+		"/robots.txt":    `200 app /robots.txt ["ada"] []`,
 	} {
 		status, _, body := get(path, cookies+forged+"Connection: X-Auth-Request-User\r\n")
 		begins(t, path+" with a login", status+" "+body, want)
@@ -202,7 +204,7 @@ func TestAListenerIsProtectedThroughoutAnUpdate(t *testing.T) {
 	begins(t, "before the filter is published", s.get("http://x/ping"), "500")
 	s.apply(others, protected)
 	withdraw(open)
-	begins(t, "before its removal is published", s.get("http://x/ping"), "403")
+	begins(t, "before its removal is published", s.get("http://x/webhook"), "403")
 	s.apply(others, open)
 	begins(t, "afterwards", s.get("http://x/ping"), "200 app")
 }

@@ -22,6 +22,7 @@ func checkAuthFilter(x *exchange, filter *model.AuthFilter) (answered bool) {
 // askAuthServer sends the subrequest of the Gateway API's ExternalAuth filter, as Envoy does. For status 200, it
 // returns the header of the response. Any other status below 500 is relayed to the client with its headers and body.
 func (x *exchange) askAuthServer(filter *model.AuthFilter, server table.PoolName) (_ message.Header, answered bool) {
+	x.removeForgedIdentity(filter)
 	req := newAuthFilterRequest(x, filter)
 	if filter.MaxBody > 0 && x.in.Body.Stream != nil {
 		if err := x.readBodyForAuth(filter.MaxBody); err != nil {
@@ -32,6 +33,15 @@ func (x *exchange) askAuthServer(filter *model.AuthFilter, server table.PoolName
 
 	pool := x.routes.Pools.Get(server)
 	result, err := pool.Fetch(x.ctx, req, maxDenialBodySize)
+	// oauth2-proxy answers its own pages, such as /ping and /robots.txt, with 200 for everyone. So unless it has named a
+	// user, ask again in a way that cannot reach those pages.
+	if filter.IsOAuth2Proxy && result.Status == http.StatusOK && !slices.ContainsFunc(result.Header, isIdentityHeader) {
+		again := newAuthFilterRequest(x, filter)
+		again.Body = req.Body
+		again.Path = escapeFirstLetter(again.Path)
+		result, err = pool.Fetch(x.ctx, again, maxDenialBodySize)
+	}
+
 	if err != nil || result.Status >= http.StatusInternalServerError {
 		denied := x.denyOnAuthError(result, err)
 		return nil, x.reject(denied.cause, denied.status, denied.reason)

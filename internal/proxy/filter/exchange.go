@@ -61,6 +61,7 @@ type exchange struct {
 
 	releaseRateLimit   func() // frees the request's slots in the rate limiters; may be nil
 	authResponseHeader message.Header
+	identityChecked    bool     // removeForgedIdentity has run
 	listenerCookies    []string // Set-Cookie values from the ExternalAuth servers of the listener
 
 	out             message.Request // the request to the backend

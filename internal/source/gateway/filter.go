@@ -226,6 +226,8 @@ func (r *ruleReader) readExternalAuth(api *v1.HTTPExternalAuthFilter, afterHeade
 		AfterHeaderFilter: afterHeaderFilter,
 		Headers:           append([]string{"Authorization"}, httpConfig.AllowedRequestHeaders...),
 		MaxBody:           int64(ptr.Deref(api.ForwardBody, v1.ForwardBodyConfig{}).MaxSize),
+		IsOAuth2Proxy: strings.Contains(string(api.BackendRef.Name), "oauth2-proxy") ||
+			slices.ContainsFunc(httpConfig.AllowedResponseHeaders, model.IsOAuth2ProxyHeader),
 	}
 
 	r.checkPath(cmp.Or(filter.PathPrefix, "/"))
