@@ -42,6 +42,8 @@ type Ingress struct {
 	// IgnoredAnnotations lists ingress-nginx annotations that have no effect, because a different controller serves the
 	// Ingress. Only package inventory sets it.
 	IgnoredAnnotations []string
+	// Successor is a newer version of the Ingress, which takes effect once its Secrets and ConfigMaps have been read.
+	Successor *Ingress
 
 	policy         *RoutePolicy           // nil means DefaultRoutePolicy
 	protection     *UnsupportedProtection // nil if there is none

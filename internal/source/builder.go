@@ -28,6 +28,7 @@
 //	systemports.go    keeps Services from taking the cluster's own addresses
 //	ingresses.go      joins Ingresses with their classes and certificates,
 //	                  and with the ConfigMap of a taken-over controller (ingress_controller.go)
+//	ingress_waiting.go keeps the last version of an Ingress until its new Secrets and ConfigMaps are read
 //	referrers.go      finds the Ingresses that refer to a changed object
 //	gateways.go       joins Gateway API objects, using package source/gateway
 //	loadbalancing.go  joins the inputs of load balancer address allocation, using package source/metallb

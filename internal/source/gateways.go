@@ -240,6 +240,12 @@ func (j *joiner) gatewayLookups() gateway.Cluster {
 			}
 			return j.lookupUsers(name, keyPerUser)
 		},
+		IsLoaded: func(ref model.ObjectRef) bool {
+			if ref.Kind == gateway.KindPasswordSecret {
+				return j.PasswordSecrets.isLoaded(ref.ObjectName)
+			}
+			return j.GatewayConfigMaps.isLoaded(ref.ObjectName)
+		},
 		HasUDPStream: func(port uint16) bool {
 			return model.HasUDPStream(j.takenOverConfigs(), port)
 		},

@@ -28,7 +28,7 @@ func (j *joiner) commitIngresses(e *model.Editor) {
 		ing := j.Ingresses.byName[name]
 		if ing != nil {
 			ing = j.joinIngressOrFailClosed(ing)
-			e.SetIngress(ing)
+			e.SetIngress(j.keepWhileWaiting(e.Ingress(name), ing))
 		} else {
 			e.DeleteIngress(name)
 		}
@@ -141,11 +141,7 @@ func (j *joiner) ingressRefsLoaded() bool {
 	}
 
 	for _, ing := range j.Ingresses.byName {
-		joined := j.joinIngressOrFailClosed(ing)
-		loaded := j.NamedSecrets.allLoaded(CertificateSecretRefs(joined)) &&
-			j.PasswordSecrets.allLoaded(PasswordSecretRefs(joined)) &&
-			j.IngressConfigMaps.allLoaded(HeaderConfigMapRefs(joined))
-		if !loaded {
+		if !j.hasLoadedRefs(j.joinIngressOrFailClosed(ing)) {
 			return false
 		}
 	}

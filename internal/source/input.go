@@ -58,6 +58,8 @@ type Converter interface {
 	// missing or forbidden, it stores a placeholder instead. It does the same for a forbidden list, if the Input defines a
 	// placeholder.
 	StoreResponse(b *Batch, name model.ObjectName, objects []Converted, readErr error)
+	// StoreUnreadable stores a placeholder for a named object that cannot be read, unless it has been read before.
+	StoreUnreadable(b *Batch, name model.ObjectName, readErr error)
 	// SetForbidden records whether the list is forbidden. It is used with ForbiddenReport and ForbiddenReportIfInstalled.
 	SetForbidden(*Batch, bool)
 }
@@ -112,6 +114,12 @@ func (c converter[T]) StoreResponse(b *Batch, name model.ObjectName, objects []C
 		c.objectsIn(b).Replace([]T{c.placeholder(name, readErr)})
 	default:
 		c.StoreAll(b, objects)
+	}
+}
+
+func (c converter[T]) StoreUnreadable(b *Batch, name model.ObjectName, readErr error) {
+	if !c.objectsIn(b).isLoaded(name) {
+		c.StoreResponse(b, name, nil, readErr)
 	}
 }
 

@@ -327,8 +327,8 @@ func diffIngressRefs(
 ) func(last, next *model.Snapshot) (added, removed []model.ObjectName) {
 	return func(last, next *model.Snapshot) (added, removed []model.ObjectName) {
 		for _, change := range model.Diff(last, next).Ingresses {
-			added = append(added, ingressRefs(change.New)...)
-			removed = append(removed, ingressRefs(change.Old)...)
+			added = append(added, ingressRefs(newestVersion(change.New))...)
+			removed = append(removed, ingressRefs(newestVersion(change.Old))...)
 		}
 
 		oldConfigs := slices.Concat(last.TakenOverConfigs, last.ClassParameters)

@@ -42,7 +42,8 @@ func ingressReferences(ing *model.Ingress) []reference {
 			refs = append(refs, reference{refCertificate, inSameNamespace(t.Secret)})
 		}
 	}
-	for _, name := range ing.Policy().TLS.Secrets() {
+	// An Ingress that has failed closed still names its Secrets in CertificateSecretRefs.
+	for _, name := range append(ing.Policy().TLS.Secrets(), CertificateSecretRefs(ing)...) {
 		refs = append(refs, reference{refCertificate, name})
 	}
 

@@ -17,10 +17,12 @@
 //	parameters.go resolves parametersRef, and limits the keys that a tenant may set
 //	listener.go   validates a listener; conflict.go finds conflicts between listeners
 //	listenerauth.go reads ExternalAuth on a listener; newerfields.go closes listeners with other filters
+//	pruned.go     closes listeners whose filters the standard CRDs have pruned
 //	port.go       computes the ports of a Gateway
 //	attach.go     attaches a route to its parents
 //	backend.go    resolves the backends of a route
 //	extension.go  resolves the ConfigMap with which an ExtensionRef filter protects a rule
+//	waiting.go    keeps the last settings until a new ConfigMap or Secret has been read
 //	failclosed.go closes a protected route or Gateway that has caused a panic
 //	policy.go     resolves BackendTLSPolicies
 //	protection.go fails closed on access restrictions that minato cannot enforce (thirdparty.go, annotation.go)

@@ -39,7 +39,11 @@ func (r *ruleReader) readExtensionRef(api *v1.LocalObjectReference, policy *mode
 // resolveProtection gives a rule a policy with the settings of its ConfigMap. If the ConfigMap or its Secret is
 // unusable, the rule fails closed.
 func (b *backendResolver) resolveProtection(index int, rule *model.RouteRule) {
+	unreadBefore := b.unreadRefs
 	policy, failure := b.protectedPolicy(*rule.Policy)
+	if b.unreadRefs > unreadBefore {
+		b.waitingRules = append(b.waitingRules, index)
+	}
 	if failure != nil {
 		rule.Problem = cmp.Or(rule.Problem, failure.message)
 		b.unresolvedRefs.add(ruleProblem(index, rule, failure))
@@ -51,7 +55,7 @@ func (b *backendResolver) resolveProtection(index int, rule *model.RouteRule) {
 // protectedPolicy adds the settings of policy.ProtectionConfigMap to the policy.
 func (b *backendResolver) protectedPolicy(policy model.RoutePolicy) (*model.RoutePolicy, *problem) {
 	configMap := newObjectRef(KindConfigMap, b.Ref.Namespace, policy.ProtectionConfigMap)
-	b.dependOn(configMap)
+	b.dependOnWatched(configMap)
 	protection := b.Protection(configMap.ObjectName)
 	if protection.Problem != "" {
 		return nil, problemf(model.ReasonInvalidProtection, "%s cannot be used: %s", configMap, protection.Problem)
@@ -88,7 +92,7 @@ func (b *backendResolver) resolvePasswords(basic *model.BasicAuth, configMap mod
 			configMap, basic.Secret)
 	}
 
-	b.dependOn(model.ObjectRef{Kind: KindPasswordSecret, ObjectName: secret.ObjectName})
+	b.dependOnWatched(model.ObjectRef{Kind: KindPasswordSecret, ObjectName: secret.ObjectName})
 	users := b.Users(secret.ObjectName, basic.KeyPerUser)
 	if users.Problem != "" && !b.AnalyzeAllGateways {
 		return problemf(model.ReasonInvalidProtection, "%s, which %s names, cannot be used: %s",

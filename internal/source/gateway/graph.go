@@ -44,6 +44,8 @@ type Cluster struct {
 	Protection func(configMap model.ObjectName) nginx.Protection
 	// Users returns the users in a Secret for basic authentication; see model.BasicAuth.KeyPerUser.
 	Users func(secret model.ObjectName, keyPerUser bool) Users
+	// IsLoaded reports whether a ConfigMap or a password Secret has been read, or is known to be missing.
+	IsLoaded func(model.ObjectRef) bool
 	// HasUDPStream reports whether an entry of the udp-services ConfigMap occupies this UDP port on the proxy pods.
 	HasUDPStream func(udpPort uint16) bool
 
@@ -394,6 +396,9 @@ type resolveJob struct {
 	// isForOtherController is set with AnalyzeAllGateways if the object belongs to another controller. That controller may
 	// support settings that minato rejects.
 	isForOtherController bool
+
+	unreadRefs   int   // see dependOnWatched
+	waitingRules []int // the rules of a route that wait for their ConfigMap or Secret
 }
 
 // run writes the object to the snapshot, or removes it if exists is false.

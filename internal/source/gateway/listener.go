@@ -156,8 +156,15 @@ func (j *resolveJob) readClientValidation(l *listener) {
 		return
 	}
 
+	unreadBefore := j.unreadRefs
 	der, usable, unresolved := j.lookupCAs(api.Validation.CACertificateRefs,
 		string(v1.ListenerReasonInvalidCACertificateKind))
+	if j.unreadRefs > unreadBefore {
+		if last := j.lastClientCAs(l.Ref); len(last) > 0 {
+			der, usable, unresolved = last, true, nil
+		}
+	}
+
 	l.ClientValidation = &model.ClientValidation{CAs: der, Optional: allowsInsecureFallback(api)}
 	l.unresolvedRefs = append(l.unresolvedRefs, unresolved...)
 	if !usable {

@@ -40,6 +40,9 @@ func (j *resolveJob) commitPolicy(exists bool) {
 	settings := &backendTLS{problem: fmt.Sprintf("%s is set aside", j.Ref)}
 	if exists {
 		policy, settings = j.resolvePolicy()
+		if j.unreadRefs > 0 && j.tlsSettings != nil && j.tlsSettings.problem == "" {
+			return // keep the last CAs until the new ones have been read
+		}
 	}
 
 	// Keep the old pointer if the settings are unchanged. The proxy identifies a connection pool by the pointer in

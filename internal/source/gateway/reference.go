@@ -95,7 +95,7 @@ func (j *resolveJob) lookupCAConfigMap(to model.ObjectRef, wrongKindReason strin
 		return nil, problemf(invalid, "no ConfigMap can have the name %q", to.Name)
 	}
 
-	j.dependOn(to)
+	j.dependOnWatched(to)
 	der, why := j.CAs(to.ObjectName)
 	if len(der) == 0 && !j.AnalyzeAllGateways {
 		return nil, problemf(invalid, "%s cannot be used: %s", to, why)

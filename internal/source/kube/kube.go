@@ -152,13 +152,16 @@ func (w *watcher) watchList(ctx context.Context, in source.Input) {
 	}
 
 	store := newReflectorStore(w.queue, in)
-	w.newReflector(store, newWatchBackoff()).RunWithContext(ctx)
+	w.newReflector(in, w.listerFor(store), store, newWatchBackoff()).RunWithContext(ctx)
 }
 
-// newReflector returns a reflector that feeds store. A nil backoff selects the default of client-go.
-func (w *watcher) newReflector(store *reflectorStore, backoff *wait.Backoff) *cache.Reflector {
-	expectedType := store.input.NewObject()
-	listWatch := newListWatch(w.client, w.listerFor(store))
+// newReflector returns a reflector that feeds store with the objects of an Input. A nil backoff selects the default of
+// client-go.
+func (w *watcher) newReflector(
+	in source.Input, l lister, store cache.ReflectorStore, backoff *wait.Backoff,
+) *cache.Reflector {
+	expectedType := in.NewObject()
+	listWatch := newListWatch(w.client, l)
 	opts := cache.ReflectorOptions{Name: fmt.Sprintf("%T", expectedType), Backoff: backoff}
 	return cache.NewReflectorWithOptions(listWatch, expectedType, store, opts)
 }

@@ -215,3 +215,22 @@ func TestCertificatesOfAnotherTypeAreReadByName(t *testing.T) {
 		})
 	}
 }
+
+func TestAnIngressDoesNotKeepItsLastPasswordsIfTheNewOnesNeverArrive(t *testing.T) {
+	client := fake.NewClientset(node1, namespace, users, frames, class, site)
+	client.PrependReactor("list", "secrets", func(a clienttesting.Action) (bool, runtime.Object, error) {
+		isNew := a.(clienttesting.ListAction).GetListRestrictions().Fields.String() == "metadata.name=new"
+		return isNew, nil, context.DeadlineExceeded
+	})
+	b := watchQuickly(t, client, metalLBClient(), 20*time.Millisecond, WatchOptions{WatchIngresses: true})
+	eventually(t, b, "the password", func(s *model.Snapshot) bool { return s.IngressesSynced && adaMayEnter(s) })
+
+	changed := site.DeepCopy()
+	changed.Annotations[nginx.AnnotationPrefix+"auth-secret"] = "new"
+	if _, err := client.NetworkingV1().Ingresses("default").Update(t.Context(), changed, metav1.UpdateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, b, "a closed Ingress", func(s *model.Snapshot) bool {
+		return strings.Contains(strings.Join(s.Ingress(model.NameOf(site)).Protection().Annotations, ""), errReadTimeout.Error())
+	})
+}

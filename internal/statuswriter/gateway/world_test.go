@@ -182,6 +182,8 @@ func object(ref string) *unstructured.Unstructured {
 		u.SetAPIVersion("v1")
 	} else if u.GetKind() == "EndpointSlice" {
 		u.SetAPIVersion("discovery.k8s.io/v1")
+	} else if u.GetKind() == "Ingress" {
+		u.SetAPIVersion("networking.k8s.io/v1")
 	}
 	return u
 }
