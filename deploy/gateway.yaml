@@ -111,6 +111,7 @@ rules:
   - securitypolicies.gateway.envoyproxy.io
   - clienttrafficpolicies.gateway.envoyproxy.io
   - backendtrafficpolicies.gateway.envoyproxy.io
+  - envoyextensionpolicies.gateway.envoyproxy.io
   - trafficpolicies.gateway.kgateway.dev
   - listenerpolicies.gateway.kgateway.dev
   - snippetspolicies.gateway.nginx.org
@@ -129,7 +130,7 @@ rules:
 - {apiGroups: [agentgateway.dev], resources: [agentgatewaypolicies], verbs: [list, watch]}
 - {apiGroups: [application-networking.k8s.aws], resources: [iamauthpolicies], verbs: [list, watch]}
 - {apiGroups: [extensions.kuadrant.io], resources: [oidcpolicies], verbs: [list, watch]}
-- {apiGroups: [gateway.envoyproxy.io], resources: [securitypolicies, clienttrafficpolicies, backendtrafficpolicies], verbs: [list, watch]}
+- {apiGroups: [gateway.envoyproxy.io], resources: [securitypolicies, clienttrafficpolicies, backendtrafficpolicies, envoyextensionpolicies], verbs: [list, watch]}
 - {apiGroups: [gateway.kgateway.dev], resources: [trafficpolicies, listenerpolicies], verbs: [list, watch]}
 - {apiGroups: [gateway.nginx.org], resources: [snippetspolicies, clientsettingspolicies, ratelimitpolicies], verbs: [list, watch]}
 - {apiGroups: [gateway.solo.io], resources: [routeoptions, virtualhostoptions], verbs: [list, watch]}

@@ -32,6 +32,8 @@ var (
 			"tls.clientValidation", "connection.connectionLimit"},
 		{"gateway.envoyproxy.io", "BackendTrafficPolicy", "backendtrafficpolicies", alphaVersions,
 			"", "bandwidthLimit rateLimit requestBuffer"},
+		{"gateway.envoyproxy.io", "EnvoyExtensionPolicy", "envoyextensionpolicies", alphaVersions,
+			"dynamicModule extProc lua wasm", ""},
 		{"gateway.kgateway.dev", "TrafficPolicy", "trafficpolicies", alphaVersions,
 			"acl apiKeyAuth basicAuth extAuth jwt jwtAuth oauth2 rbac", "buffer rateLimit"},
 		{"gateway.kgateway.dev", "ListenerPolicy", "listenerpolicies", alphaVersions,

@@ -34,6 +34,7 @@ const (
 	fallbackCloseRules = "its last good version stays in force, but the rules that it protects answer 500"
 	fallbackCloseRoute = "its rules answer 500"
 	fallbackClosePorts = "its listeners do not serve"
+	fallbackCloseAll   = "the Gateways and routes of its namespace fail closed"
 	fallbackCloseClass = "the Ingresses that it may protect answer 503"
 )
 
@@ -120,6 +121,10 @@ func kindSpecificFallback(obj metav1.Object, last any, hasLast bool) (fallback a
 // gatewayObjectFallback returns the *gateway.Object that replaces a Gateway API object which could not be converted, or
 // nil if the last good version is safe to keep.
 func gatewayObjectFallback(u *unstructured.Unstructured, last *gateway.Object) (fallback any, description string) {
+	if policy := gateway.UnreadablePolicy(u); policy != nil {
+		return policy, fallbackCloseAll
+	}
+
 	closed := last.FailClosed()
 	switch kind := u.GetKind(); {
 	case closed == nil || !gateway.MayHaveProtection(u):

@@ -311,7 +311,8 @@ func gatewayInputs() []Input {
 			OnForbidden: ForbiddenReportIfInstalled,
 			Converter:   newUnstructuredConverter(convertGatewayInput, objectsIn),
 		}
-		if kind.Group == model.GatewayGroup { // an unreadable standard kind is skipped; a third-party policy fails closed
+		// An unreadable kind is skipped, unless it is a policy. Gateways then fail closed.
+		if kind.Group == model.GatewayGroup && kind.Name != model.KindBackendTLSPolicy {
 			in.OnForbidden = ForbiddenIgnore
 		}
 		inputs = append(inputs, in)

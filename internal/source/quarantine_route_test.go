@@ -75,6 +75,14 @@ func TestAQuarantinedObjectNeverOpensARoute(t *testing.T) {
 		conversion := source.Convert(secret, panics[*corev1.Secret, *source.PasswordSecret])
 		b.Update(func(b *source.Batch) { source.Store(b, &b.PasswordSecrets, conversion) })
 	}
+	unreadPolicy := func(kind string) func(*source.Builder) {
+		u := parseUnstructured(t, "{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: "+kind+
+			", metadata: {namespace: default, name: p}}")
+		return func(b *source.Builder) {
+			conversion := source.Convert(u, panics[*unstructured.Unstructured, *gateway.Object])
+			b.Update(func(b *source.Batch) { source.Store(b, b.GatewayAPI[kind], conversion) })
+		}
+	}
 	unplanned := func(state string) func(*source.Builder) {
 		return func(b *source.Builder) {
 			b.QuarantinePanickingObjects(nil, failing(func(s *model.Snapshot) bool { return routeState(s) == state }))
@@ -90,6 +98,8 @@ func TestAQuarantinedObjectNeverOpensARoute(t *testing.T) {
 		{"read, never protected", "", unreadRoute(""), "HTTPRoute default/r", "open"},
 		{"read, the ConfigMap", protectionFilter, unreadConfigMap, "ConfigMap default/p", "closed"},
 		{"read, the Secret", protectionFilter, unreadSecret, "Secret default/users", "closed"},
+		{"read, a policy", "", unreadPolicy("SecurityPolicy"), "SecurityPolicy default/p", "closed"},
+		{"read, a limit", "", unreadPolicy("BackendTrafficPolicy"), "BackendTrafficPolicy default/p", "open"},
 		{"plan, protected", protectionFilter, unplanned("protected"), "HTTPRoute default/r", "closed"},
 		{"plan, never protected", "", unplanned("open"), "HTTPRoute default/r", "absent"},
 	} {

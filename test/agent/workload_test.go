@@ -321,7 +321,7 @@ func TestIngressPods(t *testing.T) {
 		"securitypolicies", "clienttrafficpolicies", "trafficpolicies", "agentgatewaypolicies", "authorizationpolicies",
 		"requestauthentications", "authpolicies", "gcpbackendpolicies", "routeoptions", "accesscontrolpolicies",
 		"iamauthpolicies", "listenerpolicies", "oidcpolicies", "gcpauthzpolicies", "virtualhostoptions", "snippetspolicies",
-		"backendtrafficpolicies", "clientsettingspolicies", "ratelimitpolicies")
+		"backendtrafficpolicies", "clientsettingspolicies", "ratelimitpolicies", "envoyextensionpolicies")
 	old.awaitStatus("10249/metrics", http.StatusOK)
 
 	keepPosting := func(c *http.Client) func(context.Context) {

@@ -82,7 +82,11 @@ func TestGRPCChannelsSurviveTheDeathOfAnUninvolvedNode(t *testing.T) {
 		return w.Kubectl(t, "-n", "shop", "get", kind, "-l", "gateway.networking.k8s.io/gateway-name=grpc", "-o",
 			"jsonpath={.items[*]"+path+"}")
 	}
-	wantText(t, front("service", `.metadata.annotations.minato\.io/drain-timeout`), "5s")
+	// Even a short drain timeout must not reset these channels.
+	w.Kubectl(t, "-n", "shop", "patch", "gateway/grpc", "--type=merge", "-p",
+		`{"spec": {"infrastructure": {"annotations": {"minato.io/drain-timeout": "5s"}}}}`)
+	w.Kubectl(t, "-n", "shop", "wait", "service", "-l", "gateway.networking.k8s.io/gateway-name=grpc", "--timeout=1m",
+		`--for=jsonpath={.metadata.annotations.minato\.io/drain-timeout}=5s`)
 	wantText(t, front("endpointslice", ".endpoints[*].nodeName"), "node1", "node2", "node3")
 
 	var channels []*grpcguide.Channel

@@ -8,7 +8,7 @@
 {{- $name := print .account "-gateways" -}}
 {{- $routes := list "httproutes" "grpcroutes" "tlsroutes" "tcproutes" "udproutes" -}}
 {{- $written := concat (list "gatewayclasses" "gateways" "listenersets" "backendtlspolicies") $routes -}}
-{{- $vendors := dict "gateway.envoyproxy.io" (list "securitypolicies" "clienttrafficpolicies" "backendtrafficpolicies")
+{{- $vendors := dict "gateway.envoyproxy.io" (list "securitypolicies" "clienttrafficpolicies" "backendtrafficpolicies" "envoyextensionpolicies")
   "gateway.kgateway.dev" (list "trafficpolicies" "listenerpolicies") "agentgateway.dev" (list "agentgatewaypolicies")
   "security.istio.io" (list "authorizationpolicies" "requestauthentications") "kuadrant.io" (list "authpolicies")
   "networking.gke.io" (list "gcpauthzpolicies" "gcpbackendpolicies") "extensions.kuadrant.io" (list "oidcpolicies")

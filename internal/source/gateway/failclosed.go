@@ -43,6 +43,25 @@ func (o *Object) FailClosed() *Object {
 	return &Object{spec: &closed, reportedStatus: o.reportedStatus}
 }
 
+// UnreadablePolicy returns the replacement for a third-party policy that cannot be converted. It closes the Gateways
+// and routes in its namespace. The result is nil if u is of a kind that cannot restrict access.
+func UnreadablePolicy(u *unstructured.Unstructured) *Object {
+	kind, ok := thirdPartyKind(u.GetKind())
+	if !ok || onlyLimits(kind) {
+		return nil
+	}
+
+	ref := model.ObjectRef{Kind: kind.Name, ObjectName: model.NameOf(u)}
+	return &Object{spec: &spec{
+		ObjectMeta: model.ObjectMeta{Ref: ref, UID: string(u.GetUID())},
+		thirdParty: &thirdPartyPolicy{
+			apiGroup:    kind.Group,
+			description: ref.String() + ", which is set aside",
+			targets:     make([]thirdPartyTarget, 1), // one empty target, which matches every object
+		},
+	}}
+}
+
 // closeRules returns a version of a route whose rules fail all their requests.
 func closeRules(route routeSpec) *routeSpec {
 	route.rules = model.QuarantinedRules(route.rules)

@@ -337,7 +337,7 @@ func (j *resolveJob) gatewayConditions(g *model.Gateway, listeners *listenerList
 
 // ignoredGatewaySettings describes the settings of the Gateway that have no effect, for its Accepted condition.
 func (j *resolveJob) ignoredGatewaySettings(g *model.Gateway, listeners *listenerList) []string {
-	ignored := append(listeners.restrictions.describeIgnored(), j.describeUnreadableKinds()...)
+	ignored := listeners.restrictions.describeIgnored()
 	if j.gateway.DefaultScope == v1.GatewayDefaultScopeAll {
 		ignored = append(ignored, "defaultScope, because routes attach only by parentRefs")
 	}

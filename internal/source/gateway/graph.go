@@ -62,7 +62,7 @@ type Graph struct {
 	dependents      multimap[model.ObjectRef, *vertex] // who depends on each object or group, even a missing one
 	groupMembers    multimap[model.ObjectRef, *vertex]
 	staleByPhase    [numPhases]map[*vertex]struct{}
-	unreadableKinds []string // third-party policy kinds that RBAC does not let minato read
+	unreadableKinds []string // kinds of policies that RBAC does not let minato read
 	interned        internedRouteValues
 	regexQuota      regexquota.Quota
 
@@ -100,7 +100,7 @@ const (
 	// groupSelectorPolicies holds the third-party policies with label selectors in a namespace. It also holds the
 	// ReferenceGrants that may admit such policies from other namespaces.
 	groupSelectorPolicies = "selectors of vendors in"
-	// groupUnreadableKinds has no members. Gateways depend on it, so that SetUnreadableKinds can refresh their status.
+	// groupUnreadableKinds has no members. Gateways depend on it, so that SetUnreadableKinds can close them.
 	groupUnreadableKinds = "unread kinds"
 )
 

@@ -37,6 +37,10 @@ func (j *resolveJob) findRestrictions(s *spec) restrictions {
 		result.add(section, titles...)
 	}
 
+	if s.gateway != nil {
+		j.addUnreadableKinds(&result)
+	}
+
 	j.addPoliciesByName(&result, s.Ref)
 	for _, policy := range j.findPoliciesWithSelectors(s.Ref.Namespace) {
 		for _, target := range policy.thirdParty.targets {
@@ -239,7 +243,7 @@ func (j *resolveJob) failRestrictedRules(route *model.Route, spec *routeSpec, ro
 	}
 }
 
-// SetUnreadableKinds records the ThirdPartyKinds that exist in the cluster, but that minato has no permission to read.
+// SetUnreadableKinds records the kinds of policies that exist in the cluster, but that minato may not read.
 func (g *Graph) SetUnreadableKinds(kinds []string) {
 	if !slices.Equal(kinds, g.unreadableKinds) {
 		g.unreadableKinds = kinds
@@ -247,15 +251,13 @@ func (g *Graph) SetUnreadableKinds(kinds []string) {
 	}
 }
 
-// describeUnreadableKinds returns a status warning if minato cannot read some kinds of third-party policies. Such a
-// policy could target the Gateway or its routes without making them fail closed.
-func (j *resolveJob) describeUnreadableKinds() []string {
+// addUnreadableKinds adds the kinds of policies that minato cannot read to the restrictions of a Gateway. Any such
+// policy could protect the Gateway, its routes or its backends.
+func (j *resolveJob) addUnreadableKinds(result *restrictions) {
 	j.dependOn(model.ObjectRef{Kind: groupUnreadableKinds})
-	if len(j.graph.unreadableKinds) == 0 {
-		return nil
+	for _, name := range j.graph.unreadableKinds {
+		kind, isThirdParty := thirdPartyKind(name)
+		description := "any " + name + ", which it may not read (install the RBAC manifests of this release)"
+		result.addPolicy("", &thirdPartyPolicy{description: description, onlyLimits: isThirdParty && onlyLimits(kind)})
 	}
-
-	kinds := strings.Join(j.graph.unreadableKinds, " and ")
-	return []string{"every " + kinds + ", which minato may not read, so whatever they " +
-		"protect is open; install the manifests of this release"}
 }

@@ -104,6 +104,8 @@ func TestWhatMinatoCannotProtectIsClosed(t *testing.T) {
 		"selected Services": {docs(envoy("p", login+"targetSelectors: [{kind: Service, matchLabels: {a: b}}]")), rules},
 		"a Service of Kong": {docs(withMetadata(service("web", "{port: 80}"), "annotations: {konghq.com/plugins: a}")),
 			rules},
+		"code of Envoy Gateway": {docs(vendors("gateway.envoyproxy.io/v1alpha1", "EnvoyExtensionPolicy", "p",
+			"wasm: [{name: login}], "+toRoute)), rules},
 		"kgateway":   {docs(kgateway("extAuth: {extensionRef: {name: e}}, " + toRoute)), rules},
 		"turned off": {docs(kgateway("extAuth: {disable: {}}, " + toRoute)), ""},
 		"a Service": {docs(vendors("networking.gke.io/v1", "GCPBackendPolicy", "p",

@@ -19,6 +19,20 @@ func ThirdPartyKinds() (kinds []Kind) {
 	return kinds
 }
 
+func thirdPartyKind(name string) (model.ThirdPartyPolicyKind, bool) {
+	for _, kind := range model.ThirdPartyKinds() {
+		if kind.Name == name {
+			return kind, true
+		}
+	}
+	return model.ThirdPartyPolicyKind{}, false
+}
+
+// onlyLimits reports whether no policy of a kind restricts access.
+func onlyLimits(kind model.ThirdPartyPolicyKind) bool {
+	return kind.RestrictingFields == "" && kind.LimitingFields != ""
+}
+
 // thirdPartyPolicy is an object of one of ThirdPartyKinds. It has no targets if it protects nothing.
 type thirdPartyPolicy struct {
 	apiGroup    string
@@ -51,11 +65,10 @@ type thirdPartySpec struct {
 // readThirdPartyPolicy converts an object of one of ThirdPartyKinds, and returns nil for any other kind. A policy whose
 // targets cannot be decoded is assumed to target all Gateways and routes in its namespace.
 func readThirdPartyPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *thirdPartyPolicy {
-	i := slices.IndexFunc(model.ThirdPartyKinds(), func(k model.ThirdPartyPolicyKind) bool { return k.Name == ref.Kind })
-	if i < 0 {
+	kind, ok := thirdPartyKind(ref.Kind)
+	if !ok {
 		return nil
 	}
-	kind := model.ThirdPartyKinds()[i]
 	policy := &thirdPartyPolicy{apiGroup: kind.Group, description: ref.String()}
 
 	// Most kinds protect their targets only if a field such as "oidc" is enabled.

@@ -92,6 +92,10 @@ func watchGateways(t *testing.T, objects map[string]string, allowed func(resourc
 		core.Resources = []*metav1.APIResourceList{{GroupVersion: "gateway.envoyproxy.io/v1alpha1",
 			APIResources: []metav1.APIResource{{Name: "securitypolicies"}}}}
 	}
+	if objects["v1 backendtlspolicies"] != "" {
+		core.Resources = []*metav1.APIResourceList{{GroupVersion: model.GatewayGroup + "/v1",
+			APIResources: []metav1.APIResource{{Name: "backendtlspolicies"}}}}
+	}
 	return watchQuickly(t, core, client, 20*time.Millisecond, WatchOptions{WatchIngresses: true, WatchGateways: true})
 }
 
@@ -117,7 +121,7 @@ func TestAFailedReadOfPoliciesIsReportedAndOpensNothing(t *testing.T) {
 			return g != nil && g.Served && g.Listeners[0].Valid == served && strings.Contains(g.Conditions[0].Message, text)
 		}
 	}
-	eventually(t, b, "a report", says(true, "without effect: every SecurityPolicy, which minato may not read"))
+	eventually(t, b, "a Gateway that fails closed", says(false, "cannot enforce any SecurityPolicy, which it may not read"))
 	allowed.Store(true)
 	closed := says(false, "cannot enforce SecurityPolicy default/p")
 	eventually(t, b, "a closed Gateway", closed)
@@ -127,4 +131,26 @@ func TestAFailedReadOfPoliciesIsReportedAndOpensNothing(t *testing.T) {
 			t.Fatal("the Gateway is open again")
 		}
 	}
+}
+
+// Otherwise its backends would get plain HTTP.
+func TestAGatewayIsClosedWhileBackendTLSPoliciesAreForbidden(t *testing.T) {
+	t.Parallel()
+	var allowed atomic.Bool
+	b := watchGateways(t, map[string]string{
+		"v1 gatewayclasses": "{kind: GatewayClass, metadata: {name: c}, spec: {controllerName: minato.io/gateway}}",
+		"v1 gateways": `{kind: Gateway, metadata: {name: g, namespace: default}, spec: {gatewayClassName: c,
+  listeners: [{name: l, port: 80, protocol: HTTP}]}}`,
+		"v1 backendtlspolicies": "{kind: BackendTLSPolicy, metadata: {name: p, namespace: default}, spec: {}}",
+	}, func(resource string) bool { return allowed.Load() || resource != "backendtlspolicies" })
+	serves := func(s *model.Snapshot) bool {
+		return s.GatewayAPI.Gateway(model.ObjectName{Namespace: "default", Name: "g"}).Listeners[0].Valid
+	}
+
+	eventually(t, b, "the Gateway", func(s *model.Snapshot) bool { return s.GatewayAPI.Synced })
+	if serves(b.Current()) {
+		t.Error("the Gateway serves without its policies")
+	}
+	allowed.Store(true)
+	eventually(t, b, "an open Gateway", serves)
 }

@@ -57,6 +57,7 @@ type serviceState struct {
 	gatewayUID           string
 	ports                []model.GatewayPort // the Gateway's ports, with the target ports of its Service
 	targetsByPortName    map[string]uint16   // the Service's target ports; nil if unknown
+	sourceRanges         []netip.Prefix      // of the Service, when it last was a LoadBalancer
 	writtenAt            time.Time           // when the Service was last written
 	problem              string              // why the Service cannot reach its desired state
 	targetPortsExhausted bool                // a port got no target port, because none was free
@@ -80,6 +81,13 @@ func (sr *serviceReconciler) reconcile(
 	state.writeFailure = model.Condition{}
 
 	switch {
+	case have == nil || g.IsInternal():
+		state.sourceRanges = nil
+	case have.Type == model.TypeLoadBalancer:
+		state.sourceRanges = have.SourceRanges
+	}
+
+	switch {
 	case have != nil && isForeignService(have, g):
 		state.problem = nameTakenMessage(name)
 		sr.recordTargetPorts(state, nil)
@@ -90,12 +98,9 @@ func (sr *serviceReconciler) reconcile(
 		return sr.writer.WriteSlices(ctx, have, nil)
 	case len(g.Ports) == 0 && have == nil:
 		return nil
-	case len(g.Ports) == 0 && keepsServiceWithoutPorts(g, have):
-		// Keep the Service with its address and the user's additions, but remove its endpoints.
-		return sr.writer.WriteSlices(ctx, have, nil)
 	case len(g.Ports) == 0:
-		sr.recordTargetPorts(state, nil)
-		return sr.deleteService(ctx, have, name, g.UID)
+		// The cause may be just a typo. So keep the Service with its address and the user's additions, but without endpoints.
+		return sr.writer.WriteSlices(ctx, have, nil)
 	}
 
 	if have != nil && isServiceUpToDate(have, g) {
@@ -113,15 +118,6 @@ func (sr *serviceReconciler) reconcile(
 		return nil
 	}
 	return sr.writer.WriteSlices(ctx, have, sr.desiredSlices(s, g, state, have))
-}
-
-// keepsServiceWithoutPorts reports whether a Gateway that has no valid ports should keep its Service.
-func keepsServiceWithoutPorts(g *model.Gateway, svc *model.Service) bool {
-	accepted, _ := g.Conditions.Get(model.Accepted)
-	return accepted.True ||
-		accepted.Reason == string(gatewayv1.GatewayReasonListenersNotValid) ||
-		len(svc.SourceRanges) > 0 ||
-		g.Parameters != nil // invalid parameters may be just a typo, so keep the address
 }
 
 // recordWriteFailure reports a failed write of the Service as the Gateway's problem. It keeps the previous failure if
@@ -230,6 +226,8 @@ func (sr *serviceReconciler) writeService(
 		sr.assignTargetPorts(s, g, state, targetPortsByName(&live.Service))
 		if svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
 			restoreLoadBalancerFields(&svc.Spec, &initial.Spec)
+			// The API allows source ranges only on a LoadBalancer, so whoever changed the type had to remove them.
+			svc.Spec.LoadBalancerSourceRanges = model.Strings(state.sourceRanges)
 		}
 
 		applyGatewayToService(svc, g, slices.DeleteFunc(slices.Clone(state.ports), lacksTargetPort))

@@ -296,8 +296,8 @@ func endOfFronts(w *world) {
 	w.expect(w.status("Gateway/late"), "Accepted=False/ListenersNotValid", "IPAddress=", "http[kinds=0 ")
 	w.expect(w.front("late"), "exists=true", "slices=0")
 	w.patch("Gateway/late", "{spec: {addresses: [{type: Hostname, value: a.test}]}}")
-	w.expect(w.front("late"), "exists=false")
-	w.expect(w.status("Gateway/late"), "Accepted=False/UnsupportedAddress", "!IPAddress")
+	w.expect(w.status("Gateway/late"), "Accepted=False/UnsupportedAddress")
+	w.expect(w.front("late"), "exists=true", "slices=0")
 
 	before, _ := get[corev1.Service](w, "Service/"+frontName("db"))
 	w.patch("Gateway/db", "{spec: {gatewayClassName: inner}}")
@@ -307,5 +307,23 @@ func endOfFronts(w *world) {
 	w.expect(w.status("ListenerSet/refused"), "own[Accepted=False/ParentNotAccepted Programmed=False/ParentNotAccepted]")
 	if after, _ := get[corev1.Service](w, "Service/"+frontName("db")); after.ResourceVersion != before.ResourceVersion {
 		w.t.Errorf("the Service of a Gateway of other pods has become %v", after)
+	}
+}
+
+func TestRestoringTheTypeOfAServiceRestoresItsSourceRanges(t *testing.T) {
+	w := newWorld(t, true)
+	w.startWriter(w.server.PrivilegedConfig(), Config{})
+	w.create(gatewayYAML("shop", http80))
+	w.expect(w.front("shop"), "LoadBalancer/Local")
+	service := "Service/" + frontName("shop")
+
+	// The writer has seen the ranges once it has reverted the policy.
+	w.patch(service, "{spec: {loadBalancerSourceRanges: [198.51.100.0/24], externalTrafficPolicy: Cluster}}")
+	w.expect(w.front("shop"), "LoadBalancer/Local")
+	w.patch(service, "{spec: {type: ClusterIP, loadBalancerSourceRanges: null}}")
+	w.expect(w.front("shop"), "LoadBalancer/Local")
+
+	if svc, _ := get[corev1.Service](w, service); len(svc.Spec.LoadBalancerSourceRanges) != 1 {
+		t.Errorf("the source ranges are %v", svc.Spec.LoadBalancerSourceRanges)
 	}
 }

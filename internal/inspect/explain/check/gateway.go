@@ -178,6 +178,7 @@ func (c gatewayCheck) checkRoute(r *model.Route) {
 		g := diagnostics.API.Gateway(p.Gateway)
 		servedByMinato = servedByMinato || (g != nil && diagnostics.IsManaged(g))
 		c.checkParent(r, p, fmt.Sprintf("spec.parentRefs[%d]", i))
+		c.checkOpenListeners(r, p, fmt.Sprintf("spec.parentRefs[%d]", i))
 	}
 
 	c.checkListenerConflicts(r)
@@ -238,6 +239,35 @@ func (c gatewayCheck) checkParent(r *model.Route, p model.RouteParent, field str
 		accepted := diagnostics.APIOnly && diagnostics.ParentConditions(r, p).IsTrue(model.Accepted)
 		c.addFinding(model.RouteDetached, brokenOrDoubtful(!accepted), r.Ref.Kind, r.Ref.ObjectName, field,
 			"it is not attached: "+reason, advice...)
+	}
+}
+
+// checkOpenListeners reports a parentRef that attaches a route both to a listener that identifies its clients and to
+// one that does not. The Gateway API demands that of a parentRef without a sectionName.
+func (c gatewayCheck) checkOpenListeners(r *model.Route, p model.RouteParent, field string) {
+	g := c.Snapshot.GatewayAPI.Gateway(p.Gateway)
+	reliesOnListener := func(rule model.RouteRule) bool { return len(rule.Backends) > 0 && !rule.IsProtected() }
+	if len(p.Attachments) < 2 || !slices.ContainsFunc(r.Rules, reliesOnListener) {
+		return
+	}
+
+	var protected, open []*model.Listener
+	for _, l := range g.AllListeners() {
+		isAttached := slices.ContainsFunc(p.Attachments, func(a model.Attachment) bool { return a.Listener == l.Ref })
+		switch {
+		case !isAttached || !l.Valid:
+		case len(l.Auth) > 0 || (l.ClientValidation != nil && !l.ClientValidation.Optional):
+			protected = append(protected, l)
+		default:
+			open = append(open, l)
+		}
+	}
+
+	if len(protected) > 0 && len(open) > 0 {
+		c.addFinding(model.ProtectionWeak, Doubtful, r.Ref.Kind, r.Ref.ObjectName, field,
+			fmt.Sprintf("clients can bypass the login or mTLS of listener %s at listener %s", protected[0].Ref.Name,
+				open[0].Ref.Name),
+			fmt.Sprintf("add `sectionName: %s` to the parentRef", protected[0].Ref.Name))
 	}
 }
 
