@@ -364,6 +364,7 @@ func (r *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 		WaitDataplaneSynced: r.fleet.AwaitApplied,
 		ClusterDNS:          r.cfg.DNSAddrs()[:1],
 		ClusterDomain:       r.cfg.ClusterDomain,
+		LANZone:             r.cfg.LANZoneName(),
 		ServingCert:         servingCert,
 		ClientCA:            api.ClientCA(),
 		VolumeDir:           localpv.Dir(r.inst.VolumesDir()),

@@ -15,6 +15,8 @@ import (
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/kubernetes/pkg/apis/core/validation"
 	"k8s.io/kubernetes/pkg/kubelet/network/dns"
+
+	"minato/internal/dns/lanzone"
 )
 
 // systemdResolvConf lists the upstream servers of systemd-resolved. kubeadm and k3s give this file to the kubelet.
@@ -28,6 +30,7 @@ type podDNSConfigurer struct {
 	clusterDNS       []netip.Addr
 	nodeAddrs        []netip.Addr
 	nodeIsHost       bool
+	lanZone          string // may be empty
 }
 
 // GetPodDNS returns the DNS settings of a pod. If the pod uses the host's name servers, they are replaced by servers
@@ -39,10 +42,19 @@ func (r podDNSConfigurer) GetPodDNS(ctx context.Context, pod *v1.Pod) (*cri.DNSC
 	}
 
 	config, err := upstream.GetPodDNS(ctx, pod)
+	if err != nil {
+		return nil, err
+	}
+
+	config.Searches = slices.DeleteFunc(config.Searches, func(domain string) bool {
+		isRequested := pod.Spec.DNSConfig != nil && slices.Contains(pod.Spec.DNSConfig.Searches, domain)
+		return !isRequested && lanzone.CapturesOutsideNames(r.lanZone, domain)
+	})
+
 	policy := pod.Spec.DNSPolicy
 	usesHostDNS := policy == v1.DNSDefault || (policy == v1.DNSClusterFirst && pod.Spec.HostNetwork)
-	if err != nil || !usesHostDNS {
-		return config, err
+	if !usesHostDNS {
+		return config, nil
 	}
 
 	hostServers := readNameservers(upstream.ResolverConfig)

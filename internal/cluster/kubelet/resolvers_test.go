@@ -52,11 +52,37 @@ func TestPodsGetNameServersThatTheyCanReach(t *testing.T) {
 			cluster := []netip.Addr{netip.MustParseAddr("10.96.0.10")}
 			events := newRecorder("node1")
 			r := podDNSConfigurer{dns.NewConfigurer(events, events.node, toNetIPs(node), toNetIPs(cluster), "cluster.local",
-				write(tt.host)), write(tt.resolved), cluster, node, tt.nodeIsHost}
+				write(tt.host)), write(tt.resolved), cluster, node, tt.nodeIsHost, ""}
 			config, err := r.GetPodDNS(t.Context(), &v1.Pod{Spec: tt.pod})
 			if got := strings.Join(config.GetServers(), " "); err != nil || got != tt.want {
 				t.Errorf("got %q, %v; want %q", got, err, tt.want)
 			}
 		})
+	}
+}
+
+func TestPodsDoNotInheritTheLANZoneAsASearchDomain(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "resolv.conf")
+	if err := os.WriteFile(file, []byte("nameserver 192.0.2.1\nsearch home.arpa example.com\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	cluster := []netip.Addr{netip.MustParseAddr("10.96.0.10")}
+	events := newRecorder("node1")
+	r := podDNSConfigurer{
+		upstream:   dns.NewConfigurer(events, events.node, nil, toNetIPs(cluster), "cluster.local", file),
+		clusterDNS: cluster,
+		lanZone:    "home.arpa",
+	}
+
+	for want, requested := range map[string][]string{
+		"shop.svc.cluster.local svc.cluster.local cluster.local example.com":           nil,
+		"shop.svc.cluster.local svc.cluster.local cluster.local home.arpa example.com": {"home.arpa"},
+	} {
+		pod := &v1.Pod{Spec: v1.PodSpec{DNSPolicy: v1.DNSClusterFirst, DNSConfig: &v1.PodDNSConfig{Searches: requested}}}
+		pod.Namespace = "shop"
+		config, err := r.GetPodDNS(t.Context(), pod)
+		if got := strings.Join(config.GetSearches(), " "); err != nil || got != want {
+			t.Errorf("got %q, %v; want %q", got, err, want)
+		}
 	}
 }

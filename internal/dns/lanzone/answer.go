@@ -8,6 +8,7 @@ import (
 	mdns "github.com/miekg/dns"
 
 	"minato/internal/dns/directive"
+	"minato/internal/text/tld"
 )
 
 // recordTTL is the TTL in seconds of all answers, including negative ones. It is short, because users often try a name
@@ -53,7 +54,8 @@ func (z *Zone) Answer(q directive.Query) *directive.Reply {
 // Ingress proxy, it tries the exact name first, and then wildcards from the longest to the shortest.
 //
 // Unlike in a zone file, a wildcard applies even if a closer parent of the name exists. Otherwise any namespace could
-// break the names of another one by claiming such a parent.
+// break the names of another one by claiming such a parent. But a wildcard never stands for an outside name, which a
+// client that searches the zone asks for as www.example.com.ZONE.
 func (z *Zone) lookupAddrs(wire, name string) (addrs []netip.Addr, exists bool) {
 	const wildcardLabel = "\x01*"
 
@@ -73,6 +75,9 @@ func (z *Zone) lookupAddrs(wire, name string) (addrs []netip.Addr, exists bool) 
 		// Try the next shorter wildcard, such as *.example.lan after *.b.example.lan. key holds the labels in reverse order,
 		// so it loses the label at its end.
 		labelLen := 1 + int(wire[0])
+		if wildcardLabels > 0 && tld.IsKnown(wire[1:labelLen]) {
+			return nil, false
+		}
 		wire = wire[labelLen:]
 		key = key[:len(key)-labelLen]
 		candidate = key + wildcardLabel

@@ -3,6 +3,7 @@
 //	lanzone.go  applies snapshots, and decides which namespace owns a name
 //	claims.go   the names that objects request, and their addresses
 //	answer.go   answers a query
+//	search.go   the search domains that pods must not inherit
 //
 // A name resolves to the addresses in the status of its object. So DNS agrees with `kubectl get`, and only the status
 // writers choose addresses. This package does no I/O; package server sends the answers.

@@ -231,3 +231,44 @@ func TestTheLANGetsNoAddressOfAnInternalGateway(t *testing.T) {
 		t.Errorf("got %s, want only the address of the other Gateway", got)
 	}
 }
+
+func TestAWildcardStandsForNoOutsideName(t *testing.T) {
+	z := after(empty(t, nil), gateway("edge/all", 1, "192.0.2.6", "*.home.arpa", true),
+		gateway("edge/dev", 1, "192.0.2.7", "*.dev.home.arpa", true))
+	for query, want := range map[string]string{
+		"www.example.com.home.arpa":               "NXDOMAIN",
+		"WWW.Example.COM.home.arpa":               "NXDOMAIN",
+		"example.co.uk.home.arpa":                 "NXDOMAIN",
+		"printer.lan.home.arpa":                   "NXDOMAIN",
+		"web.default.svc.cluster.local.home.arpa": "NXDOMAIN",
+		"example.com.dev.home.arpa":               "NXDOMAIN",
+		"web.home.arpa":                           "192.0.2.6",
+		"app.home.arpa":                           "192.0.2.6",
+		"v2.api.home.arpa":                        "192.0.2.6",
+		"web.dev.home.arpa":                       "192.0.2.7",
+	} {
+		if got := ask(t, z, query); got != want {
+			t.Errorf("%s: got %s, want %s", query, got, want)
+		}
+	}
+}
+
+func TestSearchDomainsThatCaptureOutsideNames(t *testing.T) {
+	for _, c := range []struct {
+		zone, searchDomain string
+		want               bool
+	}{
+		{"home.arpa", "home.arpa", true},
+		{"home.arpa", "Home.Arpa.", true},
+		{"home.arpa", "apps.home.arpa", true},
+		{"dev.home.arpa", "home.arpa", true},
+		{"k8s.home.arpa", "home.arpa", false},
+		{"home.arpa", "myhome.arpa", false},
+		{"home.arpa", "example.com", false},
+		{"", "home.arpa", false},
+	} {
+		if got := CapturesOutsideNames(c.zone, c.searchDomain); got != c.want {
+			t.Errorf("zone %q, search domain %s: got %t", c.zone, c.searchDomain, got)
+		}
+	}
+}

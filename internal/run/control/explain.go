@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"minato/internal/dns/lanzone"
 	"minato/internal/gather/podlookup"
 	"minato/internal/gather/thirdparty"
 	"minato/internal/inspect/explain"
@@ -85,6 +86,9 @@ func (c control) buildExplainInput(ctx context.Context, pods *podlookup.Lookup) 
 	settings := c.Settings
 	node := c.Fleet.ReachableNode()
 	world := node.Services.ExplainInput()
+	world.NodeSearchPath = slices.DeleteFunc(world.NodeSearchPath, func(domain string) bool {
+		return lanzone.CapturesOutsideNames(settings.LANZoneName(), domain)
+	})
 	world.Pods = pods
 	world.PodCIDRs = settings.PodCIDRs()
 	world.ServiceCIDRs = c.Network.ServiceRanges()

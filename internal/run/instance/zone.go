@@ -44,10 +44,16 @@ func (c Config) LANZoneNameAndPort() (name string, port uint16) {
 	return name, uint16(n)
 }
 
+// LANZoneName returns LANZone without its port.
+func (c Config) LANZoneName() string {
+	name, _ := c.LANZoneNameAndPort()
+	return name
+}
+
 // checkZone rejects a LAN zone that overlaps the cluster domain or a reverse zone, which only the cluster DNS may
 // answer.
 func (c Config) checkZone() error {
-	zone, _ := c.LANZoneNameAndPort()
+	zone := c.LANZoneName()
 	for _, other := range []string{strings.ToLower(c.ClusterDomain), "in-addr.arpa", "ip6.arpa"} {
 		if strings.HasSuffix("."+zone, "."+other) || strings.HasSuffix("."+other, "."+zone) {
 			return fmt.Errorf("--lan-zone %s overlaps %s, which the cluster's DNS answers; choose another zone", zone, other)

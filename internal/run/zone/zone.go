@@ -47,7 +47,7 @@ type Server struct {
 // Start starts the DNS server, and returns after its first attempt to listen. A port that is in use is shown on the
 // status board but is not an error, because the cluster works without the zone.
 func (z *Server) Start(p *lifecycle.Process, timeout time.Duration) error {
-	name, _ := z.Settings.LANZoneNameAndPort()
+	name := z.Settings.LANZoneName()
 	if name == "" {
 		return nil
 	}
