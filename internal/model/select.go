@@ -165,7 +165,8 @@ func Select(svc *Service, f Frontend, node *Node, scope Scope) Selection {
 	return sel
 }
 
-// CanServe reports whether a backend is ready, or is terminating but still serving.
+// CanServe reports whether a backend is ready, or is terminating but still serving. Serving alone means
+// nothing, because it defaults to true, also in a handwritten endpoint with "ready: false".
 func (b *Backend) CanServe() bool { return b.Ready || (b.Serving && b.Terminating) }
 
 func excludeNone(*Backend) ExclusionReason { return notExcluded }

@@ -70,7 +70,7 @@ func servingEndpoints(svc *model.Service, f model.Frontend) map[netip.AddrPort]b
 	endpoints := map[netip.AddrPort]bool{}
 	for backend := range svc.ReachableBackends(f.PortName, f.Protocol) {
 		sameFamily := backend.Addr.Addr().Is6() == f.Addr.Addr().Is6()
-		if sameFamily && (backend.Ready || backend.Serving) {
+		if sameFamily && backend.CanServe() {
 			endpoints[backend.Addr] = true
 		}
 	}

@@ -83,14 +83,14 @@ func diffEndpoints(
 ) (vanished []netip.AddrPort, present map[netip.AddrPort]bool) {
 	present = map[netip.AddrPort]bool{}
 	for backend := range after.ReachableBackends(f.PortName, f.Protocol) {
-		isRunning := backend.Ready || backend.Serving || backend.Terminating
+		isRunning := backend.Ready || backend.Terminating
 		if isRunning && !slices.Contains(after.DeadNodes, backend.NodeName) {
 			present[backend.Addr] = true
 		}
 	}
 
 	for backend := range before.ReachableBackends(f.PortName, f.Protocol) {
-		wasActive := (backend.Ready || backend.Serving) && !backend.Terminating
+		wasActive := backend.Ready && !backend.Terminating
 		if wasActive && !present[backend.Addr] {
 			vanished = append(vanished, backend.Addr)
 		}

@@ -460,3 +460,22 @@ func TestAPlanComputedFromTheLastIsThePlan(t *testing.T) {
 		}
 	})
 }
+
+// "serving" defaults to true, so a handwritten endpoint with only "ready: false" has it.
+func TestAnEndpointThatIsOnlyServingCountsAsUnready(t *testing.T) {
+	edge := model.Selectors{{{Key: "role", Values: []string{"edge"}}}}
+	onlyEdge := pools()
+	onlyEdge.Pools[0].RestrictedByAdvertisements = true
+	onlyEdge.Pools[0].L2Advertisements = []model.L2Advertisement{{Nodes: edge}}
+	all := nodes("edge", "worker")
+	all[0].Labels = map[string]string{"role": "edge"}
+	explain := func(serving bool) []string {
+		svc := local(balancer("web", vip, "worker"))
+		svc.DSR = true
+		svc.Slices[0].Backends[0].Ready, svc.Slices[0].Backends[0].Serving = false, serving
+		return reasons(announce.New(snapshot(onlyEdge, all, svc)).Lookup(vip))
+	}
+	if got, want := explain(true), explain(false); !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

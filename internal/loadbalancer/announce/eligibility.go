@@ -32,7 +32,7 @@ func newEligibility(addr netip.Addr, services []*model.Service) *eligibility {
 		// endpoints (Shares), which any node can serve.
 		e.servedByAnyNode = e.servedByAnyNode || len(svc.Shares) > 0
 		for backend := range svc.AllBackends() {
-			if backend.Ready || backend.Serving {
+			if backend.CanServe() {
 				e.endpointNodes = append(e.endpointNodes, backend.NodeName)
 			}
 		}

@@ -132,7 +132,7 @@ func countServingAddrs(svc *model.Service, protocol model.Protocol) float64 {
 	}
 	addrs := map[netip.Addr]bool{}
 	for b := range svc.AllBackends() {
-		if b.Protocol == protocol && (b.Ready || b.Serving) {
+		if b.Protocol == protocol && b.CanServe() {
 			addrs[b.Addr.Addr()] = true
 		}
 	}
