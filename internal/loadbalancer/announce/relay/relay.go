@@ -143,7 +143,7 @@ func (r *Relay) Publish(context.Context, *model.Snapshot, func(model.ServiceName
 	return nil
 }
 
-// DetectDrift reports whether another process has removed the relay's rules, for example with `nft flush ruleset`. The
+// DetectDrift reports whether another process has removed the relay's rules or elements, as `nft flush` does. The
 // next Withdraw restores them. That is before the dataplane's repair, whose endpoints would reset relayed connections.
 func (r *Relay) DetectDrift(context.Context) (differs bool, err error) {
 	r.mu.Lock()
@@ -153,7 +153,7 @@ func (r *Relay) DetectDrift(context.Context) (differs bool, err error) {
 		return true, nil // the last attempt has failed
 	}
 
-	r.isRepairing, err = r.tables.isDamaged()
+	r.isRepairing, err = r.tables.isDamaged(r.now())
 	if r.isRepairing {
 		r.cfg.Log.Warn("another process has changed an nftables table; restoring it", "table", tableName)
 		r.tables.resync()

@@ -340,6 +340,29 @@ func TestAnotherProgramsChainInTheTableIsNoDrift(t *testing.T) {
 	expectDrift(t, r, "a new rule in the relay's chain", true)
 }
 
+func TestAFlushedSetIsRestored(t *testing.T) {
+	l := newLink(t, "192.0.2.200")
+	r, moved := l.relay(t), l.announcedBy("node2", model.PeerHealthy)
+	apply(t, r, l.announcedBy("node1", model.PeerHealthy))
+	apply(t, r, moved)
+
+	for _, set := range []string{"set ip minato-relay moved", "map ip minato-relay before"} {
+		before := netnstest.Run(t, l.node2, "nft", "list "+set)
+		netnstest.Run(t, l.node2, "nft", "flush "+set)
+		expectDrift(t, r, "a flush of "+set, true)
+
+		apply(t, r, moved)
+		expectDrift(t, r, "the repair", false)
+		if after := netnstest.Run(t, l.node2, "nft", "list "+set); after != before {
+			t.Errorf("got %s\nwant %s", after, before)
+		}
+	}
+
+	r.now = func() time.Time { return time.Now().Add(time.Hour) }
+	netnstest.Run(t, l.node2, "nft", "flush set ip minato-relay unsettled")
+	expectDrift(t, r, "the expiry of an element", false)
+}
+
 func TestARepairWaitsForTheNodesAddress(t *testing.T) {
 	l := newLink(t, "192.0.2.200")
 	r, moved := l.relay(t), l.announcedBy("node2", model.PeerHealthy)

@@ -57,17 +57,15 @@ func (t *tables) readKernel() {
 
 	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		for _, set := range allSets() {
-			t.readSet(family, set)
+			_ = t.readSet(family, set) // the table may be missing, or come from an earlier release with fewer sets
 		}
 	}
 }
 
 // readSet reads one set from the kernel into t.installedElements.
-func (t *tables) readSet(family nfnl.Family, set string) {
+func (t *tables) readSet(family nfnl.Family, set string) error {
 	addrLen := family.Header().AddrLen
-
-	// An error means that the table does not exist, or comes from an earlier release with fewer sets.
-	_ = t.conn.Elements(family, tableName, set, func() {}, func(raw nfnl.Element) {
+	return t.conn.Elements(family, tableName, set, func() {}, func(raw nfnl.Element) {
 		addr, _ := netip.AddrFromSlice(raw.Key[:addrLen])
 		e := element{setName: set}
 		e.nodeAddr, _ = netip.AddrFromSlice(raw.Data)
@@ -107,9 +105,9 @@ func (t *tables) setDesired(addr netip.Addr, want []element) {
 
 func (t *tables) discardPending() { t.pendingElements = map[netip.Addr][]element{} }
 
-// isDamaged reports whether another process has changed the number of rules in the chains that this process has
-// written. Other chains do not count, because a repair would leave them as they are.
-func (t *tables) isDamaged() (bool, error) {
+// isDamaged reports whether another process has changed what this process has written: the number of rules in a chain,
+// or the elements of a set. Other chains do not count, because a repair would leave them as they are.
+func (t *tables) isDamaged(now time.Time) (bool, error) {
 	for family, linkName := range t.linkNameInRules {
 		installed, err := t.conn.Rules(family, tableName, "")
 		if err != nil {
@@ -119,6 +117,36 @@ func (t *tables) isDamaged() (bool, error) {
 		installedCounts := countByChain(installed)
 		for chain, want := range countByChain(buildRules(family, linkName)) {
 			if installedCounts[chain] != want {
+				return true, nil
+			}
+		}
+	}
+	return t.lacksElements(now)
+}
+
+// expiryTolerance is how much earlier than planned an element may expire, because the kernel's clock is coarse.
+const expiryTolerance = time.Second
+
+// lacksElements reports whether the kernel has lost an element that this process has written, and that is not about to
+// expire.
+func (t *tables) lacksElements(now time.Time) (bool, error) {
+	inKernel := tables{conn: t.conn, installedElements: map[netip.Addr][]element{}, addrCounts: map[nfnl.Family]int{}}
+	for family := range t.linkNameInRules {
+		for _, set := range allSets() {
+			if err := inKernel.readSet(family, set); err != nil {
+				return false, err
+			}
+		}
+	}
+
+	for addr, elements := range t.installedElements {
+		if t.linkNameInRules[nfnl.FamilyOf(addr)] == "" {
+			continue // a previous process has written these elements
+		}
+		for _, e := range elements {
+			mayHaveExpired := hasTimeout(e.setName) && e.expiresAt.Sub(now) < expiryTolerance
+			e.expiresAt = time.Time{} // readSet does not know it
+			if !mayHaveExpired && !slices.Contains(inKernel.installedElements[addr], e) {
 				return true, nil
 			}
 		}
