@@ -205,8 +205,8 @@ func (s *Server) closeListenersExcept(name model.ServiceName, keep []listenAddr)
 	}
 }
 
-// Publish opens the loopback NodePorts of the Services in next. A Service for which held returns true is skipped until
-// a later call. If some ports cannot be opened, Publish still opens all others, and returns an error.
+// Publish opens the loopback NodePorts of the Services in next. A Service for which held returns true gets no new
+// ports until a later call. If some ports cannot be opened, Publish still opens all others, and returns an error.
 func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -227,12 +227,16 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 
 	var errs []error
 	for _, name := range slices.SortedFunc(maps.Keys(names), model.ServiceName.Compare) {
-		if held(name) {
+		isHeld := held(name)
+		if isHeld {
 			s.retryServices[name] = true
-			continue
 		}
 
 		for _, addr := range wantedAddrs(next.Service(name), next.Node) {
+			// A held Service keeps the rules of the previous process, so it must keep that process's ports too.
+			if isHeld && !s.cfg.Sockets.HasInherited(s.socketName(addr)) {
+				continue
+			}
 			if err := s.ensureListener(ctx, name, addr); err != nil {
 				s.retryServices[name] = true
 				errs = append(errs, fmt.Errorf(
@@ -268,11 +272,19 @@ func (s *Server) ensureListener(ctx context.Context, name model.ServiceName, add
 	return nil
 }
 
+// socketName returns the name under which a socket is handed over.
+func (s *Server) socketName(addr listenAddr) string {
+	name := "localhost/" + s.cfg.Netns.String() + "/" + addr.AddrPort.String()
+	if addr.protocol == model.UDP {
+		name += "/udp"
+	}
+	return name
+}
+
 // listenTCP opens or inherits the TCP socket for dialer's address, and forwards its connections through dialer.
 func (s *Server) listenTCP(ctx context.Context, dialer *portDialer) (io.Closer, error) {
 	addr := dialer.addr.AddrPort.String()
-	socketName := "localhost/" + s.cfg.Netns.String() + "/" + addr
-	l, err := s.cfg.Sockets.Listener(socketName, func() (net.Listener, error) {
+	l, err := s.cfg.Sockets.Listener(s.socketName(dialer.addr), func() (net.Listener, error) {
 		return s.cfg.Netns.Listen(ctx, "tcp", addr)
 	})
 	if err != nil {
@@ -286,8 +298,7 @@ func (s *Server) listenTCP(ctx context.Context, dialer *portDialer) (io.Closer, 
 // listenUDP opens or inherits the UDP socket for dialer's address, and forwards its datagrams through dialer.
 func (s *Server) listenUDP(ctx context.Context, dialer *portDialer) (io.Closer, error) {
 	addr := dialer.addr.AddrPort.String()
-	socketName := "localhost/" + s.cfg.Netns.String() + "/" + addr + "/udp"
-	conn, err := s.cfg.Sockets.PacketConn(socketName, func() (net.PacketConn, error) {
+	conn, err := s.cfg.Sockets.PacketConn(s.socketName(dialer.addr), func() (net.PacketConn, error) {
 		return s.cfg.Netns.ListenPacket(ctx, "udp", addr)
 	})
 	if err != nil {

@@ -15,7 +15,9 @@ import (
 )
 
 // takeover replaces the server of a world by another one, as two processes would. It calls meanwhile in between.
-func takeover(t *testing.T, w *world, old *handover.Set, meanwhile func()) (next *handover.Set) {
+func takeover(
+	t *testing.T, w *world, old *handover.Set, held func(model.ServiceName) bool, meanwhile func(),
+) (next *handover.Set) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "s")
 	ended := make(chan struct{})
@@ -38,7 +40,7 @@ func takeover(t *testing.T, w *world, old *handover.Set, meanwhile func()) (next
 	}
 	s := localhost.New(localhost.Config{Netns: w.ns, Sockets: next, Log: slog.New(slog.DiscardHandler)})
 	w.run(s)
-	if err := s.Publish(t.Context(), w.snap, nothing); err != nil {
+	if err := s.Publish(t.Context(), w.snap, held); err != nil {
 		t.Fatal(err)
 	}
 	meanwhile()
@@ -56,9 +58,19 @@ func TestClientsOfUDPAreAnsweredDuringAndAfterATakeover(t *testing.T) {
 	c := w.client(here4)
 	c.ask("before")
 	for range 3 {
-		sockets = takeover(t, w, sockets, func() { c.ask("meanwhile") })
+		sockets = takeover(t, w, sockets, nothing, func() { c.ask("meanwhile") })
 		c.ask("after")
 	}
+}
+
+func TestAPortStaysOpenIfTheNewProcessCannotProgramItsService(t *testing.T) {
+	sockets := handover.New()
+	w := newWorldOf(t, localhost.Config{Sockets: sockets})
+	netnstest.ServeTCP(t, w.ns, "web", addr4+":30080")
+	w.must(func(e *model.Editor) { e.SetService(service("web", model.TCP)) })
+
+	takeover(t, w, sockets, func(model.ServiceName) bool { return true }, func() {})
+	netnstest.MustEcho(t, w.ns, "tcp", here4)
 }
 
 func TestATakeoverCutsNoConnectionThatEnds(t *testing.T) {
@@ -79,7 +91,7 @@ func TestATakeoverCutsNoConnectionThatEnds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	takeover(t, w, sockets, func() {})
+	takeover(t, w, sockets, nothing, func() {})
 	_, _ = io.WriteString(endpoint, "answer")
 	endpoint.Close()
 	_ = c.SetReadDeadline(time.Now().Add(netnstest.LongTimeout))

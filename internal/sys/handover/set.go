@@ -120,6 +120,16 @@ func (s *Set) HasSuccessor() bool {
 	return s.handedOver
 }
 
+// HasInherited reports whether the predecessor has passed on a socket of that name, which nobody has requested yet.
+func (s *Set) HasInherited(name string) bool {
+	if s == nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.unclaimedSockets[name] != nil
+}
+
 func (s *Set) takeInherited(name string) *os.File {
 	if s == nil {
 		return nil
