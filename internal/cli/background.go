@@ -72,7 +72,11 @@ func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.C
 	defer forwardSignal()
 
 	stopForwarding := context.AfterFunc(ctx, forwardSignal)
-	opts.OnReady = func() { stopForwarding() }
+	onReady := opts.OnReady
+	opts.OnReady = func() {
+		stopForwarding()
+		onReady()
+	}
 
 	running, err := upWithUpgradeBackup(runCtx, inst, cfg, opts)
 	err = client.WithDiskFullHint(err)

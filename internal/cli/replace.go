@@ -13,7 +13,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
 	"minato/internal/cli/client"
@@ -54,7 +53,7 @@ func restartWithNodes(ctx context.Context, inst instance.Instance, next instance
 	}
 	defer unix.Close(pidfd)
 
-	settings, err := readLaunchSettings(pid)
+	settings, err := readLaunchSettings(inst, pid)
 	if err != nil {
 		return fmt.Errorf("read the settings of process %d, which runs the cluster: %w", pid, err)
 	}
@@ -122,37 +121,19 @@ type launchSettings struct {
 	detached    bool
 }
 
-// readLaunchSettings recovers the launch settings of a running process from its environment and command line.
-func readLaunchSettings(pid int) (launchSettings, error) {
-	var settings launchSettings
-	environ, err := readProcList(pid, "environ")
+// readLaunchSettings recovers the launch settings of process pid, which runs the instance.
+func readLaunchSettings(inst instance.Instance, pid int) (launchSettings, error) {
+	environ, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
 	if err != nil {
-		return settings, err
+		return launchSettings{}, err
 	}
-	cmdline, err := readProcList(pid, "cmdline")
-	if err != nil {
-		return settings, err
-	}
+	variables := strings.FieldsFunc(string(environ), func(r rune) bool { return r == 0 })
 
 	// Only a background process has progressFDEnv.
 	isProgressFD := func(variable string) bool { return strings.HasPrefix(variable, progressFDEnv+"=") }
-	settings.detached = slices.ContainsFunc(environ, isProgressFD)
-	settings.environment = slices.DeleteFunc(environ, isProgressFD)
-
-	// Parse only --log-level from the command line, and ignore all other flags.
-	c := &cobra.Command{FParseErrWhitelist: cobra.FParseErrWhitelist{UnknownFlags: true}}
-	c.Flags().Var(client.SingleValue(&settings.logLevel, "info", parseLogLevel), "log-level", "")
-	err = c.ParseFlags(cmdline)
-	return settings, err
-}
-
-// readProcList reads the NUL-separated list in /proc/PID/FILE.
-func readProcList(pid int, file string) ([]string, error) {
-	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
-	if err != nil {
-		return nil, err
-	}
-	return strings.FieldsFunc(string(data), func(r rune) bool { return r == 0 }), nil
+	settings := launchSettings{logLevel: inst.LogLevel(), detached: slices.ContainsFunc(variables, isProgressFD)}
+	settings.environment = slices.DeleteFunc(variables, isProgressFD)
+	return settings, nil
 }
 
 // startReplacement runs binary in the background to take over the instance, with the saved configuration and these

@@ -107,6 +107,9 @@ func upCommand(o *options) *cobra.Command {
 			return err
 		}
 
+		if f.replace && !c.Flags().Changed("log-level") && client.IsRunning(inst) {
+			f.logLevel = inst.LogLevel()
+		}
 		logOptions := &slog.HandlerOptions{Level: f.logLevel, ReplaceAttr: redact.LogAttr}
 		log := slog.New(slog.NewTextHandler(c.ErrOrStderr(), logOptions))
 		runOpts := run.Options{
@@ -115,6 +118,11 @@ func upCommand(o *options) *cobra.Command {
 			Replace:      f.replace,
 			FixedAPIPort: c.Flags().Changed("api-port"),
 			NextSteps:    nextSteps(inst, cfg),
+			OnReady: func() {
+				if err := inst.SaveLogLevel(f.logLevel); err != nil {
+					log.Warn("cannot save the log level for the next process", "error", err)
+				}
+			},
 		}
 		err = runInForeground(c.Context(), inst, cfg, runOpts, previous, c.ErrOrStderr())
 		if errors.Is(err, machine.ErrAddressChanged) {

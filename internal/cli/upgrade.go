@@ -75,7 +75,7 @@ func findPredecessor(inst instance.Instance, stderr io.Writer) *predecessor {
 
 	p := &predecessor{inst: inst, pid: pid}
 	if p.savedConfig, _, err = inst.LoadConfig(); err == nil {
-		p.launchSettings, err = readLaunchSettings(pid)
+		p.launchSettings, err = readLaunchSettings(inst, pid)
 	}
 	if err == nil {
 		p.binary, err = os.Open(fmt.Sprintf("/proc/%d/exe", pid))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"minato/internal/cluster/nodes"
+	"minato/internal/run/fleet"
 	"minato/internal/run/instance"
 	"minato/internal/run/teardown"
 	"minato/internal/sys/busy"
@@ -56,13 +57,18 @@ func (r *runner) lockOrTakeOverInstance(ctx context.Context) (unlock func(), rep
 }
 
 // completeHandover waits until every node's servers have claimed their sockets, and then tells the old process to exit.
-// It does not wait for paused or partitioned nodes, because they receive no updates.
+// It does not wait for partitioned nodes, because they receive no updates. A paused node keeps serving, but this process
+// lacks the snapshot at which it was paused, so it gets the current one.
 func (r *runner) completeHandover() error {
 	deadline, cancel := busy.WithTimeout(context.Background(), startupTimeout, os.Getpid())
 	defer cancel()
 
 	for _, n := range r.fleet.Nodes {
-		for !n.View.IsFrozen() && !n.Services.HasClaimedSockets() {
+		isPaused := n.Condition() == fleet.AgentPaused
+		for (isPaused || !n.View.IsFrozen()) && !n.Services.HasClaimedSockets() {
+			if isPaused {
+				n.View.CatchUp()
+			}
 			select {
 			case <-r.Context().Done():
 				return context.Cause(r.Context())

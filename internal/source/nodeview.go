@@ -101,6 +101,18 @@ func (v *NodeView) SetFrozen(frozen bool) {
 	}
 }
 
+// CatchUp moves a frozen view to the Builder's latest snapshot.
+func (v *NodeView) CatchUp() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+
+	if latest := v.builder.Current(); latest != v.builderSnapshot {
+		v.builderSnapshot = latest
+		v.needsRebuild = true
+		v.subscribers.notifyAll()
+	}
+}
+
 // IsFrozen reports whether the view is ignoring new snapshots from the Builder.
 func (v *NodeView) IsFrozen() bool {
 	v.mu.Lock()

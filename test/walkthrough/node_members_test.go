@@ -284,7 +284,11 @@ func TestAProcessInTheForegroundKeepsTheClusterWhenItsNodesChange(t *testing.T) 
 	if err := os.Remove(w.Kubeconfig()); err != nil { // an existing one keeps its owner
 		t.Fatal(err)
 	}
-	terminal := w.Terminal(t, "/", "env SUDO_UID=1234 SUDO_GID=1234 minato up --log-level warn")
+	config := filepath.Join(t.TempDir(), "up.yaml")
+	if err := os.WriteFile(config, []byte("log-level: warn\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	terminal := w.Terminal(t, "/", "env SUDO_UID=1234 SUDO_GID=1234 minato up --config "+config)
 	terminal.Expect(t, podTime, "ready in")
 	pid := w.Signal(t, syscall.Signal(0))
 	t.Log(mustVerb(t, w, "node", "add"))
@@ -307,6 +311,28 @@ func TestAProcessInTheForegroundKeepsTheClusterWhenItsNodesChange(t *testing.T) 
 	_, _ = terminal.Wait(t, podTime) // an interrupt has its own exit code
 	if running := w.Running(t); running != "" {
 		t.Errorf("Ctrl-C has left:\n%s", running)
+	}
+}
+
+func TestAReplacementKeepsTheLogLevelAndThePortsOfAPausedNode(t *testing.T) {
+	t.Parallel()
+	w := world.Start(t, world.Config{Up: []string{"--nodes", "2", "--log-level", "warn"}, IPv4: "it names an address"})
+	w.Kubectl(t, "create", "ingress", "web", "--class=minato", "--rule=web.test/*=web:80")
+	askPausedNode := func() error {
+		if r := w.OnLAN("curl", "-sS", "-m", "5", "http://172.30.0.12/"); !strings.Contains(r.Stdout, "404") {
+			return fmt.Errorf("node2 answers %q", r.Output())
+		}
+		return nil
+	}
+	world.Eventually(t, netTime, askPausedNode)
+
+	mustVerb(t, w, "node", "pause-agent", "node2")
+	mustVerb(t, w, "up", "--detach", "--replace")
+	if err := askPausedNode(); err != nil {
+		t.Error(err)
+	}
+	if got := w.Must(t, "cat", "/run/minato/"+w.Name+"/log-level"); got != "WARN" {
+		t.Errorf("the log level is %s", got)
 	}
 }
 

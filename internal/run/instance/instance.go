@@ -84,6 +84,7 @@ func DefaultStateDir(name string) string { return filepath.Join("/var/lib/minato
 
 const (
 	stateDirRecordFile  = "state-dir"            // in RunDir; contains the path of StateDir
+	logLevelFile        = "log-level"            // in RunDir
 	lockFile            = "lock"                 // in RunDir
 	configFile          = "instance.json"        // in StateDir
 	nodeConditionsFile  = "node-conditions.json" // in StateDir
