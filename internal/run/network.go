@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"minato/internal/apply/status"
@@ -175,7 +174,7 @@ func (r *runner) dnsConfig(n *fleet.Node) node.DNSConfig {
 			NameserverAddrs: r.cfg.DNSAddrs(),
 			DNSService:      model.DNSService,
 		},
-		AllowedClients: slices.Concat(r.cfg.PodCIDRs(), r.cfg.NodeCIDRs(), r.cfg.ServiceCIDRs()),
+		AllowedClients: r.cfg.DNSClients(),
 		Upstreams:      r.cfg.UpstreamDNS,
 		SharedNetns:    r.cfg.HostIsNode,
 		StateFile:      r.inst.DNSNamesFile(n.Name),

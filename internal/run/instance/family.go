@@ -209,6 +209,20 @@ func (c Config) NodeCIDRs() []netip.Prefix {
 	return mapFamilies(c, func(f Family) netip.Prefix { return f.NodeCIDR })
 }
 
+// DNSClients returns the ranges from which the cluster's DNS accepts queries. With --host, the node network is the LAN,
+// whose other machines must not learn the cluster's names.
+func (c Config) DNSClients() []netip.Prefix {
+	clients := append(c.PodCIDRs(), c.ServiceCIDRs()...)
+	if !c.HostIsNode {
+		return append(clients, c.NodeCIDRs()...)
+	}
+
+	for _, addr := range c.Nodes[0].Addrs {
+		clients = append(clients, netip.PrefixFrom(addr, addr.BitLen()))
+	}
+	return clients
+}
+
 // PodCIDRs returns the pod range of each IP family.
 func (c Config) PodCIDRs() []netip.Prefix {
 	return mapFamilies(c, func(f Family) netip.Prefix { return f.PodCIDR })

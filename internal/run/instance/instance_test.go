@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
@@ -441,5 +442,23 @@ func TestAHostNodeMayGetAnotherAddress(t *testing.T) {
 	if saved, _, err := i.LoadConfig(); err != nil ||
 		fmt.Sprint(saved.LoadBalancerRanges) != fmt.Sprint(before.LoadBalancerRanges) {
 		t.Errorf("saved %v (%v)", saved.LoadBalancerRanges, err)
+	}
+}
+
+func TestWithHostTheLANIsNoClientOfTheClusterDNS(t *testing.T) {
+	node, neighbour := netip.MustParseAddr("192.168.3.33"), netip.MustParseAddr("192.168.3.34")
+	c := Config{Nodes: []Node{{Addrs: []netip.Addr{node}}}, Families: []Family{{
+		NodeCIDR:    netip.MustParsePrefix("192.168.3.0/24"),
+		PodCIDR:     netip.MustParsePrefix("10.244.0.0/16"),
+		ServiceCIDR: netip.MustParsePrefix("10.96.0.0/12"),
+	}}}
+	isClient := func(addr netip.Addr) bool {
+		return slices.ContainsFunc(c.DNSClients(), func(p netip.Prefix) bool { return p.Contains(addr) })
+	}
+
+	for _, c.HostIsNode = range []bool{false, true} {
+		if !isClient(node) || !isClient(netip.MustParseAddr("10.244.1.2")) || isClient(neighbour) == c.HostIsNode {
+			t.Errorf("with --host=%t, the clients are %v", c.HostIsNode, c.DNSClients())
+		}
 	}
 }
