@@ -18,7 +18,8 @@ import (
 // Docker, Podman, libvirt and VPN servers need IP forwarding, but enable it only when they start. If one of them
 // started while minato was running, turning forwarding off would cut off its "guest network". So Delete then leaves
 // forwarding on, and installs a "guard table": an nftables table that keeps the host from routing between its other
-// networks. The table also stores the original sysctls, for the next Up or Delete.
+// networks. The table also stores the original sysctls, for the next Up or Delete. Policy routing rules back it
+// up; see forwardguard_routing.go.
 
 const (
 	// forwardingGuardTable starts with "minato-", so that older releases mistake it for the table of a running instance
@@ -144,6 +145,19 @@ func (o stateBeforeForwarding) addToTable(t tableBuilder) {
 	}
 }
 
+// readGuard returns the host's original state, if an earlier Delete has left a guard. If a firewall has flushed the
+// guard table, the routing rules still show that forwarding was off.
+func (f forwarding) readGuard(ipv6 bool) (original stateBeforeForwarding, found bool, err error) {
+	if original, found, err = f.readGuardTable(ipv6); found || err != nil {
+		return original, found, err
+	}
+
+	if found, err = f.hasGuardRules(ipv6); found {
+		original.sysctls = []sysctlChange{{Name: forwardingSysctlName(ipv6), Before: "0", AppliedValue: "1"}}
+	}
+	return original, found, err
+}
+
 // readGuardTable returns the host's original state as stored in the guard table, if that table exists.
 func (f forwarding) readGuardTable(ipv6 bool) (original stateBeforeForwarding, found bool, err error) {
 	tables, err := f.nft.Tables(tableFamily(ipv6))
@@ -173,16 +187,21 @@ func (f forwarding) readGuardTable(ipv6 bool) (original stateBeforeForwarding, f
 	return original, true, err
 }
 
-func (f forwarding) deleteGuardTable(ipv6 bool) error {
+func (f forwarding) deleteGuard(ipv6 bool) error {
+	if err := f.deleteGuardRules(ipv6); err != nil {
+		return err
+	}
+
 	batch := nfnl.NewBatch()
+	batch.AddTable(nfnl.Table{Family: tableFamily(ipv6), Name: forwardingGuardTable}) // a firewall may have flushed it
 	batch.DeleteTable(tableFamily(ipv6), forwardingGuardTable)
 	return f.commit(batch)
 }
 
-// takeOverGuardTable moves the state from a guard table left by an earlier Delete into the journal, and deletes the
-// table. Call it after installing the instance's own packet filter, and before enabling forwarding.
-func (f forwarding) takeOverGuardTable(j *journal, ipv6 bool) error {
-	original, found, err := f.readGuardTable(ipv6)
+// takeOverGuard moves the state from a guard left by an earlier Delete into the journal, and deletes the guard.
+// Call it after installing the instance's own packet filter, and before enabling forwarding.
+func (f forwarding) takeOverGuard(j *journal, ipv6 bool) error {
+	original, found, err := f.readGuard(ipv6)
 	if err != nil || !found || len(sysctlsInFamily(j.Sysctls, ipv6)) == 0 {
 		return err
 	}
@@ -197,7 +216,7 @@ func (f forwarding) takeOverGuardTable(j *journal, ipv6 bool) error {
 			return err
 		}
 	}
-	return f.deleteGuardTable(ipv6)
+	return f.deleteGuard(ipv6)
 }
 
 // forwardingKeptOnNotice tells the user why forwarding stays on, and how to restore the original state.
@@ -208,12 +227,16 @@ func forwardingKeptOnNotice(ipv6 bool, dependents []guestNetwork, original state
 	}
 
 	family := tableFamily(ipv6)
+	familyFlag := "-4"
+	if ipv6 {
+		familyFlag = "-6"
+	}
 	return &Notice{
-		Problem: fmt.Sprintf("%s forwarding stays on, because %s may need it. The nftables table %s keeps this machine "+
-			"from routing between its other networks. To turn forwarding off, also for %[2]s", family.MetricLabel(),
-			joinGuestNames(dependents), forwardingGuardTable),
-		Command: fmt.Sprintf("sysctl -e %s && nft delete table %s %s", strings.Join(settings, " "),
-			family, forwardingGuardTable),
+		Problem: fmt.Sprintf("%s forwarding stays on, because %s may need it. The nftables table %s and routing rules "+
+			"keep this machine from routing between its other networks. To turn forwarding off, also for %[2]s",
+			family.MetricLabel(), joinGuestNames(dependents), forwardingGuardTable),
+		Command: fmt.Sprintf("sysctl -e %s && ip %s rule flush protocol %d && nft delete table %s %s",
+			strings.Join(settings, " "), familyFlag, routeProtocol, family, forwardingGuardTable),
 	}
 }
 

@@ -80,6 +80,30 @@ func TestDockerThatStartsLaterKeepsItsNetworkUntilItStops(t *testing.T) {
 	expectNothing(t, s.Topology, c, original)
 }
 
+func TestTheGuardSurvivesAFlushOfTheRuleset(t *testing.T) {
+	t.Parallel()
+	var c Config
+	s, _ := newStreetWithoutDocker(t, &c)
+	n := up(t, c)
+	s.shell(t, startDocker)
+	down(t, n)
+
+	s.shell(t, "nft flush ruleset")
+	s.expectGuarded(t, "after the flush")
+	expectReached(t, "the internet by the neighbour", false, s.neighbour, s.Internet, netnstest.RemoteAddr)
+
+	c.StateDir = t.TempDir() // as after `minato delete`
+	n = up(t, c)
+	s.expectGuarded(t, "after the next Up")
+
+	s.shell(t, stopDocker)
+	down(t, n)
+	left := s.shell(t, "sysctl -n net.ipv4.ip_forward net.ipv6.conf.all.forwarding; ip -4 rule; ip -6 rule")
+	if !strings.HasPrefix(left, "0\n0\n") || strings.Contains(left, "iif") {
+		t.Errorf("without Docker, Delete leaves:\n%s", left)
+	}
+}
+
 func TestTheGuardEndsWithItsPrintedCommandOrWithAnotherDelete(t *testing.T) {
 	for _, byCommand := range []bool{true, false} {
 		var c Config
@@ -182,6 +206,7 @@ func TestASavedCopyOfTheGuardLoadsAndDoesNothing(t *testing.T) {
 
 	file := filepath.Join(t.TempDir(), "nftables.conf")
 	s.shell(t, "nft list ruleset >"+file+"; nft flush ruleset; nft --file "+file) // as if the machine booted as a router
+	s.shell(t, "ip -4 rule flush protocol 77; ip -6 rule flush protocol 77")
 	if notices := down(t, up(t, c)); len(notices) > 0 {
 		t.Errorf("Delete says %v", notices)
 	}

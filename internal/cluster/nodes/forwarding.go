@@ -99,7 +99,7 @@ func (f forwarding) originalSysctls(ipv6 bool) (before []sysctlChange, err error
 	}
 
 	// Forwarding is on. If minato has left it on for a guest network, the guard table has the original values.
-	guarded, _, err := f.readGuardTable(ipv6)
+	guarded, _, err := f.readGuard(ipv6)
 	return guarded.sysctls, err
 }
 
@@ -199,7 +199,7 @@ func (f forwarding) restore(j *journal) (notices []Notice, err error) {
 // or if a network such as Docker's has appeared since minato enabled it. The notice may be nil.
 func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 	// If a guard table exists, prefer the original state stored in it. It was recorded earlier than the journal's.
-	original, guarded, err := f.readGuardTable(ipv6)
+	original, guarded, err := f.readGuard(ipv6)
 	if err != nil {
 		return nil, err
 	}
@@ -238,14 +238,14 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 		return nil, err
 	}
 	if len(dependents) > 0 {
-		return forwardingKeptOnNotice(ipv6, dependents, original), nil
+		return forwardingKeptOnNotice(ipv6, dependents, original), f.writeGuardRules(ipv6, outside)
 	}
 
 	if err := f.ns.Do(func() error { return restoreSysctls(original.sysctls) }); err != nil {
 		return nil, err
 	}
 	if guarded {
-		err = f.deleteGuardTable(ipv6)
+		err = f.deleteGuard(ipv6)
 	}
 	return forwardingOffNotice(ipv6, guests), err
 }

@@ -60,7 +60,7 @@ func (h *host) installFilter(j *journal) (err error) {
 
 	// An earlier Delete may have left a guard table to filter forwarded packets. Our own filter now replaces it.
 	for _, b := range h.boundaries {
-		if err := h.forwarding().takeOverGuardTable(j, b.isIPv6()); err != nil {
+		if err := h.forwarding().takeOverGuard(j, b.isIPv6()); err != nil {
 			return err
 		}
 	}

@@ -22,8 +22,8 @@ type PortMapping struct {
 	PodPort  uint16
 }
 
-// The sets of a node's hostPort table. They are the only persistent record of the mappings, so each element has the
-// name of its pod's veth as a comment. If a Service uses the same port, the Service wins: its chains run first.
+// The sets of a node's hostPort table. They are the record of the mappings, so each element has the name of its pod's
+// veth as a comment. If a Service uses the same port, the Service wins: its chains run first.
 const (
 	podSourcesSet = "sources" // veth . pod IP: valid source addresses; see checksPodSources
 	hostPortsSet  = "ports"   // host IP . protocol . port -> pod IP . port
@@ -40,8 +40,11 @@ type hostPortTables struct {
 	tablesExist bool         // false until there is something to store in them
 	// knownElements caches each table's elements by set name, to restore them if a firewall deletes the table.
 	knownElements [2]map[string][]nfnl.Element
-	localAddrs    [2]localAddrMatcher // per IP family: the addresses that the current rules match
-	fingerprints  [2]string           // per IP family: rulesFingerprint after the last repair
+	// backupFile holds knownElements for the next process, in case a firewall deletes the table while none runs. It is
+	// empty for a virtual node, whose namespace has no firewall.
+	backupFile   string
+	localAddrs   [2]localAddrMatcher // per IP family: the addresses that the current rules match
+	fingerprints [2]string           // per IP family: rulesFingerprint after the last repair
 }
 
 func (m *hostPortTables) table(i int) hostPortTable {
@@ -82,7 +85,7 @@ func (m *hostPortTables) setMappings(link string, pod []netip.Prefix, ports []Po
 
 	m.tablesExist = true
 	m.knownElements = next
-	return m.deleteStaleFlows(changed)
+	return errors.Join(m.writeBackup(), m.deleteStaleFlows(changed))
 }
 
 // repair rewrites outdated rules, and restores lost hostPorts of pods that still exist. It keeps hostPorts that it does
@@ -186,7 +189,13 @@ func (m *hostPortTables) loadExisting() error {
 	if err := m.commit(b); err != nil {
 		return err
 	}
-	return m.repair()
+	if err := m.readBackup(); err != nil {
+		return err
+	}
+	if err := m.repair(); err != nil {
+		return err
+	}
+	return m.writeBackup()
 }
 
 // hostPortTable is a node's nftables table for hostPorts, in one IP family.

@@ -66,6 +66,23 @@ func TestAPortOfTheNodeLeadsToThePod(t *testing.T) {
 	}
 }
 
+func TestHostPortsComeBackAfterAFlushWhileNoProcessRuns(t *testing.T) {
+	w := netnstest.New(t)
+	before := netnstest.Dump(t, w.Host)
+	c := hostConfig(t, w)
+	n := up(t, c)
+	withPorts(t, n, "pod")
+	n.Close()
+
+	netnstest.Run(t, w.Host, "nft", "flush ruleset")
+	n = up(t, c)
+	netnstest.MustEcho(t, w.Internet, "tcp", netnstest.HostAddr+":8080")
+
+	n.Close()
+	deleteNow(t, c)
+	expectNothing(t, w, c, before)
+}
+
 func TestAPortBelongsToTheNewestPodAndGoesWithIt(t *testing.T) {
 	w := netnstest.New(t)
 	n := up(t, config(t, w, 1))

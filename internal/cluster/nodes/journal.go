@@ -95,9 +95,10 @@ func (j *journal) write(b []byte) error {
 // tempPath returns the path of the temporary file that write renames to the journal.
 func (j *journal) tempPath() string { return j.path + ".next" }
 
-// remove deletes the journal once nothing is left to undo, and any temporary file that a crash has left.
+// remove deletes the journal and the backup of the host ports once nothing is left to undo, and any temporary file that
+// a crash has left.
 func (j *journal) remove() error {
-	for _, path := range []string{j.tempPath(), j.path} {
+	for _, path := range []string{hostPortBackupFile(filepath.Dir(j.path)), j.tempPath(), j.path} {
 		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove network journal: %w", err)
 		}

@@ -142,6 +142,7 @@ func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namesp
 	created := newNode(wanted, s, n.host.sysctlWriter, c)
 	n.nodes[wanted.Name] = created
 	if wanted.IsHost { // installFilter has loaded conntrack, so its sysctls exist
+		created.ports.backupFile = hostPortBackupFile(c.StateDir)
 		err = n.host.setConntrack(own.journal)
 	} else {
 		err = created.repair(ctx, n.lan, c.Nodes)

@@ -46,15 +46,24 @@ func (h *host) removeIPRules() error {
 	return errors.Join(h.setIPRules(false, nil), h.setIPRules(true, nil))
 }
 
+// listIPRules returns the policy routing rules of an IP family. ok is false if the kernel has no policy routing.
+func (h *nsHandle) listIPRules(ipv6 bool) (rules []netlink.Rule, ok bool, err error) {
+	rules, err = netns.RetryDump(func() ([]netlink.Rule, error) { return h.RuleList(netlinkFamily(ipv6)) })
+	if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) {
+		return nil, false, nil
+	}
+	if err != nil {
+		return nil, false, fmt.Errorf("list policy rules in %s: %w", h.ns, err)
+	}
+	return rules, true, nil
+}
+
 // setIPRules gives each range a policy rule that looks up the main table before any other program's rule applies. It
 // deletes the instance's other rules.
 func (h *host) setIPRules(ipv6 bool, ranges []netip.Prefix) error {
-	rules, err := netns.RetryDump(func() ([]netlink.Rule, error) { return h.RuleList(netlinkFamily(ipv6)) })
-	if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) { // a kernel without policy routing
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("list policy rules in %s: %w", h.ns, err)
+	rules, ok, err := h.listIPRules(ipv6)
+	if !ok {
+		return err
 	}
 
 	// Find the earliest rule of another program; lower priority numbers are evaluated first. Ignore rules with priority 0,

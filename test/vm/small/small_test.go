@@ -20,7 +20,8 @@ var suites = []guest.Suite{
 		"TestAConnectionThatBeganBeforeTheRulesGetsThrough", "TestBothEndsOfADrainedConnectionAreReset",
 		"TestClientsOfADeadNodeAreReset", "TestAConnectionFromBeforeARebootIsReset",
 		"TestSourceRangesCloseEveryExternalAddressToStrangers", "TestAGuardedNodePortFollowsTheNodesAndSurvivesARestart"}},
-	{Package: "minato/internal/loadbalancer/announce/relay", Tests: []string{"TestAConnectionGoesOnWhenItsAddressMoves"}},
+	{Package: "minato/internal/loadbalancer/announce/relay",
+		Tests: []string{"TestAConnectionGoesOnWhenItsAddressMoves", "TestAFlushedSetIsRestored"}},
 	{Package: "minato/internal/loadbalancer/announce/heartbeat",
 		Tests: []string{"TestObserversTellAPulledCableFromAHandover", "TestANodeWithoutItsAgentSaysSo"}},
 	{Package: "minato/test/spreading",
@@ -31,7 +32,7 @@ var suites = []guest.Suite{
 	{Package: "minato/internal/dataplane/firewall", Tests: []string{"TestOpeningsThatAreThereAreNotWrittenAgain"}},
 	{Package: "minato/internal/cluster/nodes",
 		Tests: []string{"TestAFirewallThatDropsLetsThroughWhatServicesOfAHostNodeSend",
-			"TestTheRoutesToTheNodesComeBackAsTheKernelMadeThem"}},
+			"TestTheRoutesToTheNodesComeBackAsTheKernelMadeThem", "TestTheGuardSurvivesAFlushOfTheRuleset"}},
 }
 
 const web = `
