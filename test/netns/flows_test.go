@@ -145,6 +145,22 @@ func everywhere(s *model.Service) {
 		model.Frontend{Addr: netip.MustParseAddrPort("[fd00:96::1]:80"), Protocol: model.UDP, PortName: "udp"})
 }
 
+// "serving" defaults to true, so a handwritten endpoint with only "ready: false" has it.
+func TestFlowsLeaveAnEndpointThatIsOnlyNotReady(t *testing.T) {
+	w := newWorld(t)
+	w.serve(2, 3)
+	w.apply(w.service("web", 1, nil, "10.244.1.2"))
+	c := w.client(t, w.pod(9), "10.96.0.1:80")
+	c.expect("10.244.1.2")
+
+	w.apply(w.service("web", 1, func(s *model.Service) {
+		for b := range s.AllBackends() {
+			b.Ready = b.Addr.Addr().String() != "10.244.1.2"
+		}
+	}, "10.244.1.2", "10.244.1.3"))
+	c.expect("10.244.1.3")
+}
+
 func TestFlowsMoveWhenTheirEndpointIsGone(t *testing.T) {
 	w := newWorld(t)
 	w.serve(2, 3)
