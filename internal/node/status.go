@@ -20,6 +20,7 @@ import (
 	"minato/internal/inspect/show"
 	"minato/internal/loadbalancer/announce/lan"
 	"minato/internal/model"
+	"minato/internal/proxy"
 	"minato/internal/route"
 	"minato/internal/statuswriter"
 	"minato/internal/sys/controlsocket"
@@ -103,6 +104,9 @@ func (n *Node) HasClaimedSockets() bool {
 	dnsClaimed := n.cfg.DNS == nil || n.cfg.DNS.hasClaimedSockets()
 	return ingressClaimed && dnsClaimed && n.health.HasClaimedSockets()
 }
+
+// IngressProxy returns the node's HTTP proxy, or nil if it has none.
+func (n *Node) IngressProxy() *proxy.Server { return n.ingress }
 
 // ServesTargetPort reports whether the HTTP proxy listens on the targetPort of a Gateway's or an IngressClass's
 // Service. known is false until the proxy has chosen its ports.

@@ -95,20 +95,25 @@ func (a *acceptor) acceptLoop(listener net.Listener, useTLS bool) {
 			return
 		}
 
-		a.setupWG.Add(1) // serveConn calls Done, in finishSetup
-
-		// slot is the connection's entry in the connection limiter. A nil slot is safe to use.
-		var slot *connlimit.Slot
-		if tcp, ok := socket.(*connlimit.TCPConn); ok {
-			slot = &tcp.Slot
-		}
-		slot.EndRequest(time.Now()) // as in nginx, a connection counts as idle until its first request
-
-		a.connWG.Go(func() {
-			counted := a.server.countConn(socket, a.proxyConfig(useTLS))
-			a.serveConn(counted, slot, useTLS)
-		})
+		a.startConn(socket, useTLS)
 	}
+}
+
+// startConn serves a new connection in its own goroutine.
+func (a *acceptor) startConn(socket net.Conn, useTLS bool) {
+	a.setupWG.Add(1) // serveConn calls Done, in finishSetup
+
+	// slot is the connection's entry in the connection limiter. A nil slot is safe to use.
+	var slot *connlimit.Slot
+	if tcp, ok := socket.(*connlimit.TCPConn); ok {
+		slot = &tcp.Slot
+	}
+	slot.EndRequest(time.Now()) // as in nginx, a connection counts as idle until its first request
+
+	a.connWG.Go(func() {
+		counted := a.server.countConn(socket, a.proxyConfig(useTLS))
+		a.serveConn(counted, slot, useTLS)
+	})
 }
 
 // serveConn sets up a new connection, and then hands it to an HTTP server or passes it through to a backend.
@@ -281,7 +286,9 @@ func (a *acceptor) stop(grace, linger time.Duration) {
 
 	// Closing a.stopping makes the HTTP servers shut down. They read lingerTimeout, so set that first.
 	a.lingerTimeout = linger
+	a.mu.Lock() // wait for a ServeConn that has found the acceptor running
 	close(a.stopping)
+	a.mu.Unlock()
 	a.stopHTTP3()
 
 	a.setupWG.Wait() // first, because connections in setup may still start HTTP servers

@@ -17,6 +17,7 @@
 //	gatewaytls.go     selects the TLS settings of a Gateway listener; hosttls.go those of an Ingress host
 //	http3.go          serves HTTP/3 next to each TLS port
 //	shutdown.go       decides how long requests and tunnels may continue when the proxy stops
+//	external.go       takes connections that another component has accepted
 //	ocsp.go           fetches OCSP responses for stapling
 //	classmetrics.go   exports metrics that are compatible with ingress-nginx
 package proxy
@@ -165,6 +166,7 @@ type Server struct {
 
 	gatewayPorts, classPorts *targetPorts
 	classEntryPoints         classEntryPoints
+	external                 externalConns
 
 	tunnels      tunnel.Set
 	streamServer *stream.Server
@@ -356,6 +358,7 @@ func (s *Server) Run(ctx context.Context) error {
 				s.setListenState(listenState{problem: notServingMessagePrefix + err.Error()})
 				retry = time.After(listenRetryInterval)
 			} else {
+				s.external.acceptor.Store(active)
 				s.setListenState(listenState{ports: active.sharedPorts})
 			}
 		}
@@ -363,6 +366,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 		select {
 		case <-ctx.Done():
+			s.external.awaitRelease()
 			s.setListenState(listenState{})
 			active.stop(s.shutdownTimeouts())
 			return nil

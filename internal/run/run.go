@@ -243,7 +243,7 @@ func (r *runner) start() error {
 		return err
 	}
 
-	r.publishedPorts.Forward(lan)
+	r.publishedPorts.Forward(lan, r.fleet.Nodes)
 	zoneServer := zone.Server{
 		Instance: r.inst,
 		Settings: r.cfg,

@@ -77,6 +77,16 @@ func TestPublishedPortsLeadToTheAPIAndToIngresses(t *testing.T) { // not paralle
 	for _, url := range []string{"http://shop.localhost:18080", "https://shop.localhost:18443"} {
 		world.Eventually(t, podTime, func() error { return l.curl(url) })
 	}
+	l.kubectl(t, "create ingress private --class=minato --rule='private.localhost/*=shop:80' "+
+		"--annotation=nginx.ingress.kubernetes.io/allowlist-source-range=172.16.0.0/12", "")
+	world.Eventually(t, netTime, func() error {
+		if err := l.curl("http://private.localhost:18080"); !strings.Contains(fmt.Sprint(err), "403") {
+			return fmt.Errorf("a client outside the allowlist gets %v, want 403", err)
+		}
+		return nil
+	})
+	wantText(t, l.w.OnLAN("curl", "-sS", "-H", "Host: private.localhost", "http://127.0.0.1").Output(), "Welcome to nginx")
+
 	sockets := l.w.Must(t, "ss", "-Hltn", "sport = :80")
 	if strings.Count(sockets, "\n") != 2 {
 		t.Errorf("port 80 should be open only at the loopback and the uplink:\n%s", sockets)

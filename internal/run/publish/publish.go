@@ -9,12 +9,14 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"minato/internal/apply/status"
 	"minato/internal/model"
 	"minato/internal/proxy"
 	"minato/internal/route"
+	"minato/internal/run/fleet"
 	"minato/internal/run/instance"
 	"minato/internal/run/lifecycle"
 	"minato/internal/sys/handover"
@@ -108,8 +110,9 @@ func (l externalOnlyListener) Accept() (net.Conn, error) {
 	}
 }
 
-// Forward starts forwarding the published HTTP and HTTPS ports to the Ingress Service.
-func (p *Ports) Forward(lan tunnel.ServiceDialer) {
+// Forward starts serving the published HTTP and HTTPS ports. The nodes' proxies get the connections of other machines
+// directly. Those to the loopback are forwarded to the Ingress Service, like any other connection of this machine.
+func (p *Ports) Forward(lan tunnel.ServiceDialer, nodes []*fleet.Node) {
 	if len(p.ingressListeners) == 0 {
 		return
 	}
@@ -154,7 +157,15 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 			HandoverGracePeriod: proxy.DefaultRequestTimeout,
 		})
 
+		var accepting sync.WaitGroup
+		defer accepting.Wait()
+
 		for _, l := range p.ingressListeners {
+			if !l.Addr().(*net.TCPAddr).IP.IsLoopback() {
+				accepting.Go(func() { serveDirectly(l, nodes, logFailure) })
+				continue
+			}
+
 			target := tunnel.Target{
 				Namespace: model.IngressService.Namespace,
 				Service:   model.IngressService.Name,
