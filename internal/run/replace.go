@@ -57,8 +57,8 @@ func (r *runner) lockOrTakeOverInstance(ctx context.Context) (unlock func(), rep
 }
 
 // completeHandover waits until every node's servers have claimed their sockets, and then tells the old process to exit.
-// It does not wait for partitioned nodes, because they receive no updates. A paused node keeps serving, but this process
-// lacks the snapshot at which it was paused, so it gets the current one.
+// It does not wait for partitioned nodes, because they receive no updates. A paused node keeps serving, but this
+// process lacks the snapshot at which it was paused, so it gets the current one.
 func (r *runner) completeHandover() error {
 	deadline, cancel := busy.WithTimeout(context.Background(), startupTimeout, os.Getpid())
 	defer cancel()

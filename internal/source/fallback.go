@@ -176,7 +176,9 @@ func mayRestrictClients(newest, lastGood *model.Service) bool {
 // withoutExternalFrontends returns a copy of svc without the frontends to which source ranges can apply.
 func withoutExternalFrontends(svc *model.Service) *model.Service {
 	out := *svc
-	out.Frontends = slices.DeleteFunc(slices.Clone(svc.Frontends), func(f model.Frontend) bool { return f.Kind.IsExternal() })
+	out.Frontends = slices.DeleteFunc(slices.Clone(svc.Frontends), func(f model.Frontend) bool {
+		return f.Kind.IsExternal()
+	})
 	return &out
 }
 
