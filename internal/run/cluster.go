@@ -21,6 +21,7 @@ import (
 	"minato/internal/cluster/localpv"
 	"minato/internal/cluster/nodes"
 	"minato/internal/cluster/scheduler"
+	"minato/internal/dns/lanzone"
 	"minato/internal/gather/podlookup"
 	"minato/internal/model"
 	"minato/internal/model/netpol"
@@ -364,7 +365,6 @@ func (r *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 		WaitDataplaneSynced: r.fleet.AwaitApplied,
 		ClusterDNS:          r.cfg.DNSAddrs()[:1],
 		ClusterDomain:       r.cfg.ClusterDomain,
-		LANZone:             r.cfg.LANZoneName(),
 		ServingCert:         servingCert,
 		ClientCA:            api.ClientCA(),
 		VolumeDir:           localpv.Dir(r.inst.VolumesDir()),
@@ -374,10 +374,13 @@ func (r *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 		CgroupRoot:          r.inst.CgroupRoot(),
 		Evictor:             evictor,
 		OnPodStartCheck:     func(err error) { r.reportPodStartError(n.Name, err) },
-		RuntimeDirs:         r.containerd.PodDirs(),
-		RuntimeBinaries:     r.containerd.PodBinaries(),
-		LeaseInterval:       nodeLeaseInterval,
-		Log:                 r.opt.Log,
+		IsUnsafeSearchDomain: func(domain string) bool {
+			return lanzone.CapturesOutsideNames(r.cfg.LANZoneName(), domain)
+		},
+		RuntimeDirs:     r.containerd.PodDirs(),
+		RuntimeBinaries: r.containerd.PodBinaries(),
+		LeaseInterval:   nodeLeaseInterval,
+		Log:             r.opt.Log,
 	})
 	if err != nil {
 		return err

@@ -81,7 +81,8 @@ type Config struct {
 	ClusterDNS     []netip.Addr
 	ClusterDomain  string
 	HostResolvConf string // optional: /etc/resolv.conf by default
-	LANZone        string // optional: the zone of --lan-zone, which pods must not search
+	// IsUnsafeSearchDomain, optional, selects the search domains of the host that pods must not inherit.
+	IsUnsafeSearchDomain func(domain string) bool
 
 	ServingCert func() *tls.Certificate // valid for the node's address and name
 	ClientCA    *x509.CertPool          // verifies client certificates; members of system:masters have full access
@@ -270,7 +271,7 @@ func newWorkerDeps(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, r
 			clusterDNS:       cfg.ClusterDNS,
 			nodeAddrs:        cfg.Addresses,
 			nodeIsHost:       cfg.Netns.IsHost(),
-			lanZone:          cfg.LANZone,
+			isUnsafeDomain:   cfg.IsUnsafeSearchDomain,
 		},
 		sources: &podDataSources{
 			client:         cfg.Client,

@@ -15,8 +15,6 @@ import (
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/kubernetes/pkg/apis/core/validation"
 	"k8s.io/kubernetes/pkg/kubelet/network/dns"
-
-	"minato/internal/dns/lanzone"
 )
 
 // systemdResolvConf lists the upstream servers of systemd-resolved. kubeadm and k3s give this file to the kubelet.
@@ -30,7 +28,7 @@ type podDNSConfigurer struct {
 	clusterDNS       []netip.Addr
 	nodeAddrs        []netip.Addr
 	nodeIsHost       bool
-	lanZone          string // may be empty
+	isUnsafeDomain   func(domain string) bool // Config.IsUnsafeSearchDomain; may be nil
 }
 
 // GetPodDNS returns the DNS settings of a pod. If the pod uses the host's name servers, they are replaced by servers
@@ -48,7 +46,7 @@ func (r podDNSConfigurer) GetPodDNS(ctx context.Context, pod *v1.Pod) (*cri.DNSC
 
 	config.Searches = slices.DeleteFunc(config.Searches, func(domain string) bool {
 		isRequested := pod.Spec.DNSConfig != nil && slices.Contains(pod.Spec.DNSConfig.Searches, domain)
-		return !isRequested && lanzone.CapturesOutsideNames(r.lanZone, domain)
+		return !isRequested && r.isUnsafeDomain != nil && r.isUnsafeDomain(domain)
 	})
 
 	policy := pod.Spec.DNSPolicy

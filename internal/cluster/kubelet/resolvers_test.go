@@ -52,7 +52,7 @@ func TestPodsGetNameServersThatTheyCanReach(t *testing.T) {
 			cluster := []netip.Addr{netip.MustParseAddr("10.96.0.10")}
 			events := newRecorder("node1")
 			r := podDNSConfigurer{dns.NewConfigurer(events, events.node, toNetIPs(node), toNetIPs(cluster), "cluster.local",
-				write(tt.host)), write(tt.resolved), cluster, node, tt.nodeIsHost, ""}
+				write(tt.host)), write(tt.resolved), cluster, node, tt.nodeIsHost, nil}
 			config, err := r.GetPodDNS(t.Context(), &v1.Pod{Spec: tt.pod})
 			if got := strings.Join(config.GetServers(), " "); err != nil || got != tt.want {
 				t.Errorf("got %q, %v; want %q", got, err, tt.want)
@@ -61,7 +61,7 @@ func TestPodsGetNameServersThatTheyCanReach(t *testing.T) {
 	}
 }
 
-func TestPodsDoNotInheritTheLANZoneAsASearchDomain(t *testing.T) {
+func TestPodsDoNotInheritAnUnsafeSearchDomain(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "resolv.conf")
 	if err := os.WriteFile(file, []byte("nameserver 192.0.2.1\nsearch home.arpa example.com\n"), 0o644); err != nil {
 		t.Fatal(err)
@@ -69,9 +69,9 @@ func TestPodsDoNotInheritTheLANZoneAsASearchDomain(t *testing.T) {
 	cluster := []netip.Addr{netip.MustParseAddr("10.96.0.10")}
 	events := newRecorder("node1")
 	r := podDNSConfigurer{
-		upstream:   dns.NewConfigurer(events, events.node, nil, toNetIPs(cluster), "cluster.local", file),
-		clusterDNS: cluster,
-		lanZone:    "home.arpa",
+		upstream:       dns.NewConfigurer(events, events.node, nil, toNetIPs(cluster), "cluster.local", file),
+		clusterDNS:     cluster,
+		isUnsafeDomain: func(domain string) bool { return domain == "home.arpa" },
 	}
 
 	for want, requested := range map[string][]string{
