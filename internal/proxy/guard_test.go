@@ -130,3 +130,31 @@ func TestTheLoginOfAHiddenRuleReplacesTheClientsHeaders(t *testing.T) {
 		t.Errorf("the backend gets %s, and the client the cookie %q", got, res.Header.Get("Set-Cookie"))
 	}
 }
+
+func TestEachRuleAsksItsOwnQuestionAndKeepsItsOwnAnswer(t *testing.T) {
+	auth := backend(t, func(w http.ResponseWriter, r *http.Request) {
+		question, _, _ := strings.Cut(r.URL.Path[1:], "/")
+		w.Header().Set("Set-Cookie", question+"=1")
+		switch {
+		case r.Header.Get("X-Role") == "admin":
+			w.WriteHeader(http.StatusForbidden)
+		case question == "who":
+			w.Header().Set("X-User", "ada")
+		}
+	})
+	app := backend(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Values("X-User")) })
+	asking := func(role, path string) string {
+		return "{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-Role, value: " + role + "}]}}," +
+			"{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, " +
+			"http: {path: " + path + ", allowedHeaders: [X-Role]}}},"
+	}
+	s := startRoutes(t, ruleWith("/", asking("user", "/who"))+ruleWith("/beta", asking("user", "/gate"))+
+		ruleWith("/admin", asking("admin", "/who")), serviceAt("app", app), serviceAt("auth", auth))
+
+	begins(t, "another role", s.statuses("/other /admin /admin;x/users /admin%2Fusers"), "200 403 403 403")
+
+	res, got := s.send(http.MethodGet, "http://x/beta;x", "X-User: root")
+	if cookies := fmt.Sprint(res.Header.Values("Set-Cookie")); got != "[ada]" || cookies != "[who=1 gate=1]" {
+		t.Errorf("the backend gets the user %s, and the client the cookies %s", got, cookies)
+	}
+}

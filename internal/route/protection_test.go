@@ -89,7 +89,7 @@ func answers(t *testing.T, p *Plan, paths string) string {
 	return strings.Join(all, " ")
 }
 
-func TestTwoLoginsOfOneKindCannotBeCombined(t *testing.T) {
+func TestOnlyTwoPasswordsCannotBeCombined(t *testing.T) {
 	password := func(secret string) *model.AccessControl {
 		return &model.AccessControl{Basic: &model.BasicAuth{Secret: secret}}
 	}
@@ -102,7 +102,7 @@ func TestTwoLoginsOfOneKindCannotBeCombined(t *testing.T) {
 		want        string
 	}{
 		"two passwords":           {password("one"), password("two"), "400"},
-		"two servers":             {server("one"), server("two"), "400"},
+		"two servers":             {server("one"), server("two"), "web+b"},
 		"a password and a server": {password("one"), server("two"), "web+b"},
 		"one server with two queries": {server("one"), &model.AccessControl{
 			External: &model.ExternalAuth{Host: "one", Path: model.Template{{Literal: "/?group=admins"}}}}, "web+b"},

@@ -1,18 +1,22 @@
 package source
 
 import (
+	"maps"
+	"reflect"
 	"slices"
+	"strings"
 
 	"minato/internal/model"
+	"minato/internal/source/ingress"
 )
 
 // keepWhileWaiting returns the version of an Ingress for the next snapshot. That is next, unless it refers to a Secret
 // or ConfigMap that has not been read yet. Then the last version stays in effect, because next would fail closed or
-// lack its certificate at every change of a name, such as Kustomize's hashed ones. A change that adds a check never
-// waits. last may be nil.
+// lack its certificate at every change of a name, such as Kustomize's hashed ones. Any other change applies at
+// once. last may be nil.
 func (j *joiner) keepWhileWaiting(last, next *model.Ingress) *model.Ingress {
 	canWait := j.ingressesSynced && !j.Restrictions.TakeOverAll && last != nil && last.Served && last.UID == next.UID
-	if !canWait || j.hasLoadedRefs(next) || checksOf(last) != checksOf(next) {
+	if !canWait || j.hasLoadedRefs(next) || !differsOnlyInReferences(last, next) {
 		return next
 	}
 
@@ -35,18 +39,33 @@ func (j *joiner) hasLoadedRefs(ing *model.Ingress) bool {
 		j.IngressConfigMaps.allLoaded(HeaderConfigMapRefs(ing))
 }
 
-// accessChecks lists the kinds of access control that an Ingress asks for.
-type accessChecks struct{ address, password, external, clientCertificate bool }
+// referenceAnnotations lists the annotations whose value names a Secret or a ConfigMap.
+const referenceAnnotations = "auth-secret auth-tls-secret proxy-ssl-secret custom-headers auth-proxy-set-headers"
 
-func checksOf(ing *model.Ingress) accessChecks {
-	// resolveClientCAs replaces the client certificates with CoversWholeHosts while their Secret is unusable.
-	checks := accessChecks{clientCertificate: ing.Policy().TLS.HasClientAuth() || ing.Protection().CoversWholeHosts}
-	if access := ing.Policy().Access; access != nil {
-		checks.address = len(access.Allow)+len(access.Deny) > 0
-		checks.password = access.Basic != nil
-		checks.external = access.External != nil
+// differsOnlyInReferences reports whether two versions of an Ingress have the same rules and settings, apart from the
+// names of Secrets and ConfigMaps.
+func differsOnlyInReferences(a, b *model.Ingress) bool {
+	if a.Unparsed == nil || b.Unparsed == nil {
+		return false
 	}
-	return checks
+
+	withoutNames := func(annotations map[string]string) map[string]string {
+		masked := maps.Clone(annotations)
+		for key, value := range masked {
+			if value != "" && ingress.MatchesAny(referenceAnnotations, key[strings.LastIndexByte(key, '/')+1:]) {
+				masked[key] = "name"
+			}
+		}
+		return masked
+	}
+
+	sameClass := a.Class == b.Class && a.TakenOverConfig == b.TakenOverConfig && a.Parameters == b.Parameters
+	sameHosts := func(x, y model.IngressTLS) bool { return slices.Equal(x.Hosts, y.Hosts) }
+	return sameClass &&
+		reflect.DeepEqual(a.Rules, b.Rules) &&
+		reflect.DeepEqual(a.DefaultBackend, b.DefaultBackend) &&
+		slices.EqualFunc(a.TLS, b.TLS, sameHosts) &&
+		maps.Equal(withoutNames(a.Unparsed.Annotations), withoutNames(b.Unparsed.Annotations))
 }
 
 // newestVersion returns the version of an Ingress whose Secrets and ConfigMaps must be read. ing may be nil.

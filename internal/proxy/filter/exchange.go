@@ -37,9 +37,9 @@ type exchange struct {
 	gateway   *message.GatewayPort // nil if the request is for an Ingress
 	origin
 
-	path          table.Path    // the parsed and normalized request path
-	rule          *table.Rule   // nil until a rule has matched
-	guards        []*table.Rule // other rules whose checks the request must pass; see guard.go
+	path          table.Path  // the parsed and normalized request path
+	rule          *table.Rule // nil until a rule has matched
+	guards        []guard     // other rules whose checks the request must pass; see guard.go
 	policy        *model.RoutePolicy
 	proxyConfig   *model.ProxyConfig // from the rule, or else from the port; may be nil
 	nginxClass    *model.ProxyConfig // same as proxyConfig for an ingress-nginx class; otherwise nil

@@ -66,7 +66,10 @@ func buildBackendHeader(x *exchange) bool {
 		}
 	}
 
-	x.applyGuardLogins()
+	if len(x.guards) > 0 {
+		x.checkGuards(applyGuardLogin)
+	}
+
 	var auth *model.ExternalAuth
 	if x.policy.Access != nil {
 		auth = x.policy.Access.External

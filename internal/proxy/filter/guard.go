@@ -1,16 +1,17 @@
 package filter
 
 import (
-	"minato/internal/model"
+	"minato/internal/proxy/message"
 	"minato/internal/route/table"
 )
 
 // adoptGuards records the other rules whose checks the request must pass; see table.Result.Guards. The smallest body
 // size of all rules applies.
 func (x *exchange) adoptGuards(guards []*table.Rule) {
-	x.guards = guards
-	for _, guard := range guards {
-		limit := guard.Policy.MaxBody
+	for _, rule := range guards {
+		x.guards = append(x.guards, guard{rule: rule})
+
+		limit := rule.Policy.MaxBody
 		if limit > 0 && (x.policy.MaxBody == 0 || limit < x.policy.MaxBody) {
 			policy := *x.policy
 			policy.MaxBody = limit
@@ -19,47 +20,42 @@ func (x *exchange) adoptGuards(guards []*table.Rule) {
 	}
 }
 
+// guard is a rule whose checks the request must pass, with the response of its auth server.
+type guard struct {
+	rule               *table.Rule
+	authResponseHeader message.Header // nil unless that server was asked
+}
+
 // checkAllRules runs a check for the request's rule and then for its guards, until it has answered the request.
 func (x *exchange) checkAllRules(check func(*exchange) bool) (answered bool) {
-	answered = check(x)
-	if len(x.guards) == 0 {
-		return answered
+	return check(x) || (len(x.guards) > 0 && x.checkGuards(check))
+}
+
+// checkGuards runs check for each guard as if it were the request's rule, until it has answered the request.
+func (x *exchange) checkGuards(check func(*exchange) bool) (answered bool) {
+	rule, policy, authResponseHeader := x.rule, x.policy, x.authResponseHeader
+	for i := 0; i < len(x.guards) && !answered; i++ {
+		g := &x.guards[i]
+		x.rule, x.policy, x.authResponseHeader = g.rule, g.rule.Policy, g.authResponseHeader
+		answered = check(x)
+		g.authResponseHeader = x.authResponseHeader
 	}
 
-	rule, policy := x.rule, x.policy
-	for i := 0; i < len(x.guards) && !answered; i++ {
-		x.rule, x.policy = x.guards[i], x.guards[i].Policy
-		answered = check(x)
-	}
-	x.rule, x.policy = rule, policy
+	x.rule, x.policy, x.authResponseHeader = rule, policy, authResponseHeader
 	return answered
 }
 
-// externalAuth returns the settings of the auth server of the request's rule or of a guard, or nil if there is none.
-// If several rules have such settings, they name the same server.
-func (x *exchange) externalAuth() *model.ExternalAuth {
-	if access := x.policy.Access; access != nil && access.External != nil {
-		return access.External
+// applyGuardLogin treats the login of a guard like the rule's own: the backend gets the auth server's headers instead
+// of the client's, and no password. It never answers the request.
+func applyGuardLogin(x *exchange) bool {
+	access := x.policy.Access
+	if access == nil {
+		return false
 	}
-	for _, guard := range x.guards {
-		if access := guard.Policy.Access; access != nil && access.External != nil {
-			return access.External
-		}
-	}
-	return nil
-}
 
-// applyGuardLogins treats the logins of the guards like the rule's own: the backend gets the auth server's headers
-// instead of the client's, and no password.
-func (x *exchange) applyGuardLogins() {
-	for _, guard := range x.guards {
-		access := guard.Policy.Access
-		if access == nil {
-			continue
-		}
-		if access.Basic != nil {
-			x.out.Header.Del("Authorization")
-		}
-		x.copyAuthHeadersToBackend(access.External)
+	if access.Basic != nil {
+		x.out.Header.Del("Authorization")
 	}
+	x.copyAuthHeadersToBackend(access.External)
+	return false
 }

@@ -43,11 +43,7 @@ func setResponseHeaders(x *exchange) {
 	for _, cookie := range x.listenerCookies {
 		h.Add("Set-Cookie", cookie)
 	}
-	if x.authResponseHeader != nil && (isSuccessOrRedirect(x.response.Status) || x.externalAuth().AlwaysSetCookie) {
-		for cookie := range x.authResponseHeader.Values("Set-Cookie") {
-			h.Add("Set-Cookie", cookie)
-		}
-	}
+	x.checkAllRules(addAuthCookies)
 
 	// Apply the custom headers last. For a Gateway, the route's filters come before those of the backend.
 	if x.gateway != nil {
@@ -83,6 +79,20 @@ func isSuccessOrRedirect(status int) bool {
 	switch status {
 	case 200, 201, 204, 206, 301, 302, 303, 304, 307, 308:
 		return true
+	}
+	return false
+}
+
+// addAuthCookies passes on the cookies of a rule's auth server. It never answers the request.
+func addAuthCookies(x *exchange) bool {
+	if x.authResponseHeader == nil {
+		return false
+	}
+
+	if isSuccessOrRedirect(x.response.Status) || x.policy.Access.External.AlwaysSetCookie {
+		for cookie := range x.authResponseHeader.Values("Set-Cookie") {
+			x.response.Header.Add("Set-Cookie", cookie)
+		}
 	}
 	return false
 }

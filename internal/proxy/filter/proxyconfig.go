@@ -116,7 +116,12 @@ func (x *exchange) allowsHeaderSpelling(name string) bool {
 func (x *exchange) couldSpoofTrustedHeader(name string) bool {
 	isAlias := func(other string) bool { return isHeaderAlias(other, name) }
 
-	if auth := x.externalAuth(); auth != nil && slices.ContainsFunc(auth.ResponseHeaders, isAlias) {
+	takesAlias := func(policy *model.RoutePolicy) bool {
+		access := policy.Access
+		return access != nil && access.External != nil && slices.ContainsFunc(access.External.ResponseHeaders, isAlias)
+	}
+	guardTakesAlias := func(g guard) bool { return takesAlias(g.rule.Policy) }
+	if takesAlias(x.policy) || slices.ContainsFunc(x.guards, guardTakesAlias) {
 		return true
 	}
 

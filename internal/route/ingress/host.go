@@ -256,8 +256,8 @@ func (h *hostBuilder) claimPath(r *ruleBuilder) {
 		r.Type, r.OriginalPath, h.describeHost(), existing.Source)
 	if slices.Contains(existing.duplicates, r) {
 		effect := "this Ingress only adds its checks to that rule"
-		if existing.HasOtherLogin(&r.Rule) {
-			effect = "its requests get error 400, because the two logins cannot be combined"
+		if existing.HasOtherPasswords(&r.Rule) {
+			effect = "its requests get error 400, because the two passwords cannot be combined"
 		}
 		finding = model.PathTaken.Findingf("%s path %q of %s already belongs to the older %s, so %s; merge the two",
 			r.Type, r.OriginalPath, h.describeHost(), existing.Source, effect)

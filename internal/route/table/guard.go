@@ -65,7 +65,7 @@ func (r *Result) addGuard(guard *Rule) {
 	case guard.BlocksAll():
 		r.Rule = guard
 		r.Guards = nil
-	case anyRule(guard.HasOtherLogin):
+	case anyRule(guard.HasOtherPasswords):
 		r.rejectAsAmbiguous(guard)
 	default:
 		r.Guards = append(slices.Clip(r.Guards), guard)
@@ -82,10 +82,10 @@ func (r *Rule) hasChecks() bool {
 // AdoptGuards adds the access control of the guards in next, the result of the same request after an update.
 func (r *Result) AdoptGuards(next Result) {
 	for _, guard := range next.Guards {
-		// If the update replaces a login, the current one stays until the update is complete.
-		replacesLogin := guard.HasOtherLogin(r.Rule) || slices.ContainsFunc(r.Guards, guard.HasOtherLogin)
+		// If the update replaces the passwords, the current ones stay until the update is complete.
+		replacesPasswords := guard.HasOtherPasswords(r.Rule) || slices.ContainsFunc(r.Guards, guard.HasOtherPasswords)
 		isCurrent := slices.ContainsFunc(r.Guards, func(current *Rule) bool { return current.AtLeastAsStrict(guard) })
-		if !replacesLogin && !isCurrent && !r.Rule.AtLeastAsStrict(guard) {
+		if !replacesPasswords && !isCurrent && !r.Rule.AtLeastAsStrict(guard) {
 			r.addGuard(guard)
 		}
 	}
@@ -105,21 +105,11 @@ func (r *Rule) covers(other *Rule) bool {
 	return coversRate && coversSize && r.AtLeastAsStrict(other)
 }
 
-// HasOtherLogin reports whether two rules ask for different logins of the same kind. These cannot be combined: a client
-// sends only one password, and a backend gets only one identity. One server can be asked twice.
-func (r *Rule) HasOtherLogin(other *Rule) bool {
+// HasOtherPasswords reports whether two rules ask for the passwords of different Secrets. These checks cannot be
+// combined, because a client sends only one password.
+func (r *Rule) HasOtherPasswords(other *Rule) bool {
 	a, b := r.Policy.Access, other.Policy.Access
-	if a == nil || b == nil {
-		return false
-	}
-
-	if a.Basic != nil && b.Basic != nil && !r.hasSamePasswords(other) {
-		return true
-	}
-	if a.External == nil || b.External == nil {
-		return false
-	}
-	return a.External.Host != b.External.Host || a.External.HTTPS != b.External.HTTPS || !r.SameAuthPool(other)
+	return a != nil && b != nil && a.Basic != nil && b.Basic != nil && !r.hasSamePasswords(other)
 }
 
 // rejectAsAmbiguous turns r into a 400 response, because the request could also belong to other, which may be nil.

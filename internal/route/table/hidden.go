@@ -255,8 +255,8 @@ func (r Rules) findHiddenPath(winner, protected int, budget *workBudget) (path s
 // Finding tells the owners of both rules what happens to the lost requests. place names their host.
 func (h HiddenRule) Finding(place string) model.Finding {
 	effect := "minato still applies the hidden rule's checks to them, but other controllers do not"
-	if h.Winner.HasOtherLogin(h.Rule) {
-		effect = "minato answers them with error 400, because the two logins cannot be combined"
+	if h.Winner.HasOtherPasswords(h.Rule) {
+		effect = "minato answers them with error 400, because the two passwords cannot be combined"
 	}
 	return model.PathHidden.Findingf("path %q of %s hides the protected path %q of %s on %s, so it gets the requests "+
 		"for %s; %s", h.Winner.OriginalPath, h.Winner.Source, h.Rule.OriginalPath, h.Rule.Source, place, h.Path, effect).

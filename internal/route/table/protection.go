@@ -33,7 +33,7 @@ func (r *Rule) AtLeastAsStrict(other *Rule) bool {
 		return true
 	case other.BlocksAll() || a == nil:
 		return false
-	case (a == b || reflect.DeepEqual(a, b)) && r.SameAuthPool(other):
+	case (a == b || reflect.DeepEqual(a, b)) && r.sendsAuthRequestLike(other):
 		return true
 	}
 
@@ -42,7 +42,7 @@ func (r *Rule) AtLeastAsStrict(other *Rule) bool {
 	coversAllowlist := len(b.Allow) == 0 || (len(a.Allow) > 0 && model.PrefixesCover(b.Allow, a.Allow))
 	coversBasicAuth := b.Basic == nil || (a.Basic != nil && r.hasSamePasswords(other))
 	coversExternalAuth := b.External == nil ||
-		(a.External != nil && externalAuthAtLeastAsStrict(a.External, b.External) && r.SameAuthPool(other))
+		(a.External != nil && externalAuthAtLeastAsStrict(a.External, b.External) && r.sendsAuthRequestLike(other))
 	return !a.SatisfyAny && coversAllowlist && model.PrefixesCover(a.Deny, b.Deny) &&
 		coversBasicAuth && coversExternalAuth
 }
@@ -66,12 +66,25 @@ func externalAuthAtLeastAsStrict(a, b *model.ExternalAuth) bool {
 		return false
 	}
 
+	// A filter without a list takes all headers.
+	if b.Filter != nil && len(b.ResponseHeaders) == 0 {
+		return len(a.ResponseHeaders) == 0
+	}
 	for _, name := range b.ResponseHeaders {
 		if !slices.Contains(a.ResponseHeaders, name) {
 			return false
 		}
 	}
 	return true
+}
+
+// sendsAuthRequestLike reports whether two rules agree on what an auth server's request gets from outside their access
+// control: the pool, and the headers of a filter that comes first. other must have access control.
+func (r *Rule) sendsAuthRequestLike(other *Rule) bool {
+	auth := other.Policy.Access.External
+	afterHeaderFilter := auth != nil && auth.Filter != nil && auth.Filter.AfterHeaderFilter
+	sameHeaders := !afterHeaderFilter || reflect.DeepEqual(r.Policy.RequestHeaders, other.Policy.RequestHeaders)
+	return sameHeaders && r.SameAuthPool(other)
 }
 
 // SameAuthPool reports whether two rules have the same AuthPool, or none.

@@ -20,9 +20,6 @@ func (j *resolveJob) commitRoute(exists bool) {
 	var groups []model.ObjectRef
 	if exists {
 		route, groups = j.resolveRoute()
-		if keepsLastRoute(old, route, j.waitingRules) {
-			return
-		}
 		route.Parents = j.graph.interned.routeParents.intern(route.Parents)
 	}
 	j.graph.setGroups(j.vertex, groups...)

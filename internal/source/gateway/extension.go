@@ -39,11 +39,7 @@ func (r *ruleReader) readExtensionRef(api *v1.LocalObjectReference, policy *mode
 // resolveProtection gives a rule a policy with the settings of its ConfigMap. If the ConfigMap or its Secret is
 // unusable, the rule fails closed.
 func (b *backendResolver) resolveProtection(index int, rule *model.RouteRule) {
-	unreadBefore := b.unreadRefs
-	policy, failure := b.protectedPolicy(*rule.Policy)
-	if b.unreadRefs > unreadBefore {
-		b.waitingRules = append(b.waitingRules, index)
-	}
+	policy, failure := b.protectedPolicy(rule)
 	if failure != nil {
 		rule.Problem = cmp.Or(rule.Problem, failure.message)
 		b.unresolvedRefs.add(ruleProblem(index, rule, failure))
@@ -52,11 +48,17 @@ func (b *backendResolver) resolveProtection(index int, rule *model.RouteRule) {
 	rule.Policy = policy
 }
 
-// protectedPolicy adds the settings of policy.ProtectionConfigMap to the policy.
-func (b *backendResolver) protectedPolicy(policy model.RoutePolicy) (*model.RoutePolicy, *problem) {
+// protectedPolicy returns the policy of a rule with the settings of its ProtectionConfigMap.
+func (b *backendResolver) protectedPolicy(rule *model.RouteRule) (*model.RoutePolicy, *problem) {
+	policy := *rule.Policy
 	configMap := newObjectRef(KindConfigMap, b.Ref.Namespace, policy.ProtectionConfigMap)
-	b.dependOnWatched(configMap)
 	protection := b.Protection(configMap.ObjectName)
+	isUnread := b.dependOnWatched(configMap)
+	if isUnread {
+		if last, ok := b.lastProtection(rule.Matches); ok {
+			protection = last
+		}
+	}
 	if protection.Problem != "" {
 		return nil, problemf(model.ReasonInvalidProtection, "%s cannot be used: %s", configMap, protection.Problem)
 	}
@@ -74,7 +76,7 @@ func (b *backendResolver) protectedPolicy(policy model.RoutePolicy) (*model.Rout
 	}
 	if access.Basic != nil {
 		access.Basic = new(*access.Basic)
-		if failure := b.resolvePasswords(access.Basic, configMap); failure != nil {
+		if failure := b.resolvePasswords(access.Basic, configMap, rule.Matches); failure != nil {
 			return nil, failure
 		}
 	}
@@ -85,14 +87,23 @@ func (b *backendResolver) protectedPolicy(policy model.RoutePolicy) (*model.Rout
 
 // resolvePasswords sets the passwords of basic, which comes from configMap. With AnalyzeAllGateways, an unusable Secret
 // is no problem, and nobody can log in.
-func (b *backendResolver) resolvePasswords(basic *model.BasicAuth, configMap model.ObjectRef) *problem {
+func (b *backendResolver) resolvePasswords(
+	basic *model.BasicAuth, configMap model.ObjectRef, matches []model.RouteMatch,
+) *problem {
 	secret := newObjectRef(KindSecret, b.Ref.Namespace, basic.Secret)
 	if IsInvalidName(secret.ObjectName) { // minato cannot watch such a Secret
 		return problemf(model.ReasonInvalidProtection, "%s cannot be used: no Secret can have the name %q",
 			configMap, basic.Secret)
 	}
 
-	b.dependOnWatched(model.ObjectRef{Kind: KindPasswordSecret, ObjectName: secret.ObjectName})
+	isUnread := b.dependOnWatched(model.ObjectRef{Kind: KindPasswordSecret, ObjectName: secret.ObjectName})
+	if isUnread {
+		if last, ok := b.lastProtection(matches); ok && last.Access != nil && last.Access.Basic != nil {
+			*basic = *last.Access.Basic
+			return nil
+		}
+	}
+
 	users := b.Users(secret.ObjectName, basic.KeyPerUser)
 	if users.Problem != "" && !b.AnalyzeAllGateways {
 		return problemf(model.ReasonInvalidProtection, "%s, which %s names, cannot be used: %s",

@@ -94,6 +94,5 @@ func (j *resolveJob) commitClosedRoute() bool {
 	defer func() { j.Object = original }()
 
 	j.Object = original.FailClosed()
-	j.waitingRules = nil
 	return guard.Run(func() { j.run(true) }) == nil
 }

@@ -226,9 +226,12 @@ func (r *ruleReader) readExternalAuth(api *v1.HTTPExternalAuthFilter, afterHeade
 		AfterHeaderFilter: afterHeaderFilter,
 		Headers:           append([]string{"Authorization"}, httpConfig.AllowedRequestHeaders...),
 		MaxBody:           int64(ptr.Deref(api.ForwardBody, v1.ForwardBodyConfig{}).MaxSize),
-		IsOAuth2Proxy: strings.Contains(string(api.BackendRef.Name), "oauth2-proxy") ||
-			slices.ContainsFunc(httpConfig.AllowedResponseHeaders, model.IsOAuth2ProxyHeader),
 	}
+
+	// oauth2-proxy needs the client's path without a prefix. Other servers also use its headers.
+	usesItsHeaders := slices.ContainsFunc(httpConfig.AllowedResponseHeaders, model.IsOAuth2ProxyHeader)
+	hasItsName := strings.Contains(string(api.BackendRef.Name), "oauth2-proxy")
+	filter.IsOAuth2Proxy = filter.PathPrefix == "" && (usesItsHeaders || hasItsName)
 
 	r.checkPath(cmp.Or(filter.PathPrefix, "/"))
 	if filter.MaxBody < 0 || filter.MaxBody > maxForwardedBody {

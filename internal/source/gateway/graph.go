@@ -397,8 +397,7 @@ type resolveJob struct {
 	// support settings that minato rejects.
 	isForOtherController bool
 
-	unreadRefs   int   // see dependOnWatched
-	waitingRules []int // the rules of a route that wait for their ConfigMap or Secret
+	unreadRefs int // see dependOnWatched
 }
 
 // run writes the object to the snapshot, or removes it if exists is false.

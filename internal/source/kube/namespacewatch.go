@@ -107,13 +107,14 @@ func (n *namespaceWatch) store(name model.ObjectName, obj source.Converted) {
 	n.queue.push(unthrottled, func(b *source.Batch) { n.input.StoreResponse(b, name, objects, nil) })
 }
 
-// storeForbidden queues a placeholder for each object that has not been read, because RBAC forbids that.
+// storeForbidden queues a placeholder for each object, because RBAC forbids reading them. Keeping the last version
+// would hide every later change.
 func (n *namespaceWatch) storeForbidden(readErr error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
 	for name := range n.followed {
-		n.queue.push(unthrottled, func(b *source.Batch) { n.input.StoreUnreadable(b, name, readErr) })
+		n.queue.push(unthrottled, func(b *source.Batch) { n.input.StoreResponse(b, name, nil, readErr) })
 	}
 }
 

@@ -3,6 +3,7 @@ package kube
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -232,5 +233,27 @@ func TestAnIngressDoesNotKeepItsLastPasswordsIfTheNewOnesNeverArrive(t *testing.
 	}
 	eventually(t, b, "a closed Ingress", func(s *model.Snapshot) bool {
 		return strings.Contains(strings.Join(s.Ingress(model.NameOf(site)).Protection().Annotations, ""), errReadTimeout.Error())
+	})
+}
+
+func TestPasswordsAreNotKeptIfTheWatchOfTheirNamespaceIsForbidden(t *testing.T) {
+	client := fake.NewClientset(node1, namespace, users, frames, class, site)
+	client.PrependReactor("list", "secrets", func(a clienttesting.Action) (bool, runtime.Object, error) {
+		wantsAll := a.(clienttesting.ListAction).GetListRestrictions().Fields.Empty()
+		return wantsAll, nil, apierrors.NewForbidden(a.GetResource().GroupResource(), "", context.Canceled)
+	})
+	b := watchQuickly(t, client, metalLBClient(), 20*time.Millisecond, WatchOptions{WatchIngresses: true})
+	eventually(t, b, "the password", func(s *model.Snapshot) bool { return s.IngressesSynced && adaMayEnter(s) })
+
+	for n := range maxWatchesByName {
+		other := site.DeepCopy()
+		other.Name = fmt.Sprint("other", n)
+		other.Annotations[nginx.AnnotationPrefix+"auth-secret"] = other.Name
+		if _, err := client.NetworkingV1().Ingresses("default").Create(t.Context(), other, metav1.CreateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	eventually(t, b, "a closed Ingress", func(s *model.Snapshot) bool {
+		return s.Ingress(model.NameOf(site)).Protection().IsRequested()
 	})
 }

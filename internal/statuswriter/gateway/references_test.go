@@ -207,6 +207,8 @@ func checkReplacedReferences(t *testing.T, others []string) {
 		routeProtectedBy("ranges", "first"), routeProtectedBy("users", "login"),
 		configMap("first", "allowlist-source-range: 10.1.0.0/16"), configMap("second", "allowlist-source-range: 10.2.0.0/16"),
 		configMap("second-new", "allowlist-source-range: 10.3.0.0/16"),
+		routeProtectedBy("limited", "limited"), configMap("limited", "limit-rps: '1'"),
+		passwords("second-added", "second"), passwords("second-narrowed", "second"),
 		configMap("login", "auth-type: basic, auth-secret: first"),
 		passwords("first", "first"), passwords("second", "second"), passwords("second-ingress", "second"),
 		authority("first-ca", 1), authority("second-client-ca", 2), authority("second-backend-ca", 3))
@@ -229,6 +231,7 @@ func checkReplacedReferences(t *testing.T, others []string) {
 		return "closed"
 	}
 	ingressAccess := func() string { return describeAccess(r.Current().Ingress(name("i")).Policy().Access) }
+	ingressIsClosed := func() string { return fmt.Sprint(r.Current().Ingress(name("i")).Protection().IsRequested()) }
 	const firstUser, secondUser = "first=true second=false", "first=false second=true"
 
 	for _, c := range []struct {
@@ -245,6 +248,11 @@ func checkReplacedReferences(t *testing.T, others []string) {
 			clientCAs, "CA 1", "CA 1", "CA 2"},
 		{"BackendTLSPolicy/p", replace("/spec/validation/caCertificateRefs/0/name", "second-backend-ca"),
 			backendCAs, "CA 1", "CA 1", "CA 3"},
+		// Only the names wait. A new check, or a narrower one, never leaves the last version open.
+		{"ConfigMap/limited", "{data: {auth-type: basic, auth-secret: second-added}}", rule("limited"),
+			"open", "closed", secondUser},
+		{"Ingress/i", "{metadata: {annotations: {" + basicAuth + "second-narrowed, " +
+			"nginx.ingress.kubernetes.io/limit-rps: '1'}}}", ingressIsClosed, "false", "true", "false"},
 		// A rule that gains protection does not stay open.
 		{"HTTPRoute/open", "[{op: add, path: /spec/rules/0/filters, value: [{type: ExtensionRef, " +
 			"extensionRef: {group: '', kind: ConfigMap, name: second-new}}]}]", rule("open"), "open", "closed", "[10.3.0.0/16]"},
