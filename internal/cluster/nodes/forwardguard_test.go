@@ -27,7 +27,7 @@ func newStreetWithoutDocker(t *testing.T, c *Config) (s street, original string)
 
 func (s street) shell(t *testing.T, script string) string {
 	t.Helper()
-	out := netnstest.Run(t, s.Host, "sh", "-ec", script)
+	out := netnstest.Run(t, s.Host, "bash", "-ec", script) // in a guest, sh has the ip of BusyBox built in
 	netnstest.WaitForIPv6Addrs(t, s.Host)
 	return out
 }
