@@ -52,8 +52,8 @@ func (b *backendResolver) resolveProtection(index int, rule *model.RouteRule) {
 func (b *backendResolver) protectedPolicy(rule *model.RouteRule) (*model.RoutePolicy, *problem) {
 	policy := *rule.Policy
 	configMap := newObjectRef(KindConfigMap, b.Ref.Namespace, policy.ProtectionConfigMap)
-	protection := b.Protection(configMap.ObjectName)
 	isUnread := b.dependOnWatched(configMap)
+	protection := b.Protection(configMap.ObjectName)
 	if isUnread {
 		if last, ok := b.lastProtection(rule.Matches); ok {
 			protection = last

@@ -16,13 +16,16 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/nginx"
 )
 
 func TestAClassIsClosedIfItsConfigMapMayNotBeRead(t *testing.T) {
 	taken := "nginx"
 	old := &networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "old"},
 		Spec: networkingv1.IngressSpec{IngressClassName: &taken}}
-	client := fake.NewClientset(node1, namespace, users, class, site, old)
+	own := site.DeepCopy()
+	delete(own.Annotations, nginx.AnnotationPrefix+"custom-headers") // it must need no ConfigMap itself
+	client := fake.NewClientset(node1, namespace, users, class, own, old)
 	client.PrependReactor("list", "configmaps", func(clienttesting.Action) (bool, runtime.Object, error) {
 		return true, nil, apierrors.NewForbidden(corev1.Resource("configmaps"), "", errors.New("no right"))
 	})

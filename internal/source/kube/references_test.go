@@ -154,13 +154,9 @@ func TestIngressesWaitForTheirPasswords(t *testing.T) {
 	}
 }
 
-// TestIngressesDoNotWaitForWhatMayNotBeRead: an Ingress whose passwords may not be read is closed. One whose headers
-// may not be read lacks them. Both say which right is missing, and the others are served.
+// An Ingress whose passwords or headers may not be read is closed, and says which permission is missing.
 func TestIngressesDoNotWaitForWhatMayNotBeRead(t *testing.T) {
-	for resource, said := range map[string]func(*model.Ingress) []string{
-		"secrets":    func(i *model.Ingress) []string { return i.Protection().Annotations },
-		"configmaps": func(i *model.Ingress) []string { return i.Findings.Texts() },
-	} {
+	for _, resource := range []string{"secrets", "configmaps"} {
 		t.Run(resource, func(t *testing.T) {
 			client := fake.NewClientset(node1, namespace, users, frames, class, site)
 			var allowed atomic.Bool
@@ -172,12 +168,12 @@ func TestIngressesDoNotWaitForWhatMayNotBeRead(t *testing.T) {
 			})
 			b := start(t, client)
 			eventually(t, b, "the Ingresses", func(s *model.Snapshot) bool { return s.IngressesSynced })
-			problems := strings.Join(said(b.Current().Ingress(model.NameOf(site))), "\n")
+			problems := strings.Join(b.Current().Ingress(model.NameOf(site)).Protection().Annotations, "\n")
 			if !strings.Contains(problems, "minato cannot list "+resource) {
 				t.Errorf("the Ingress has the problems %q", problems)
 			}
-			if resource == "secrets" && adaMayEnter(b.Current()) {
-				t.Error("a password is accepted that could not be read")
+			if adaMayEnter(b.Current()) {
+				t.Error("the Ingress is open")
 			}
 			allowed.Store(true)
 			eventually(t, b, "what may be read now", func(s *model.Snapshot) bool {
