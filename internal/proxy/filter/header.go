@@ -43,7 +43,9 @@ func setResponseHeaders(x *exchange) {
 	for _, cookie := range x.listenerCookies {
 		h.Add("Set-Cookie", cookie)
 	}
-	x.checkAllRules(addAuthCookies)
+	if x.authResponseHeader != nil || len(x.guards) > 0 {
+		x.checkAllRules(addAuthCookies)
+	}
 
 	// Apply the custom headers last. For a Gateway, the route's filters come before those of the backend.
 	if x.gateway != nil {

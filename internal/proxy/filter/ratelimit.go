@@ -12,7 +12,12 @@ import (
 )
 
 // enforceRateLimits rejects the request if its client exceeds a request rate or a concurrency limit.
-func enforceRateLimits(x *exchange) bool { return x.checkAllRules(enforceRuleRateLimits) }
+func enforceRateLimits(x *exchange) bool {
+	if x.policy.Limits == nil && len(x.guards) == 0 {
+		return false
+	}
+	return x.checkAllRules(enforceRuleRateLimits)
+}
 
 func enforceRuleRateLimits(x *exchange) bool {
 	if x.policy.Limits == nil {

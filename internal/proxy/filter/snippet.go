@@ -41,6 +41,9 @@ func (x *exchange) rerunSnippetsIfNeeded(req table.Request, result table.Result)
 // applySnippetRequestHeaders applies a snippet's header changes to the incoming request itself, so that access control
 // and variables see the new values.
 func applySnippetRequestHeaders(x *exchange) bool {
+	if x.policy.Snippet == nil && len(x.guards) == 0 {
+		return false
+	}
 	return x.checkAllRules(applyRuleSnippetRequestHeaders)
 }
 

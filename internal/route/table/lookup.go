@@ -47,13 +47,21 @@ type Result struct {
 
 // RedirectsToHTTPS reports whether the request is redirected to HTTPS if it arrived over plain HTTP.
 func (r Result) RedirectsToHTTPS() bool {
-	redirects := func(rule *Rule) bool {
-		mode := rule.Policy.HTTPSRedirect
-		return mode == model.RedirectAlways || (mode == model.RedirectTLSHosts && r.hasTLS)
+	rule := cmp.Or(r.Rule, r.NotFoundRule)
+	if rule == nil {
+		return false
 	}
 
-	rule := cmp.Or(r.Rule, r.NotFoundRule)
-	return rule != nil && (redirects(rule) || slices.ContainsFunc(r.Guards, redirects))
+	redirects := rule.redirectsToHTTPS(r.hasTLS)
+	for _, guard := range r.Guards {
+		redirects = redirects || guard.redirectsToHTTPS(r.hasTLS)
+	}
+	return redirects
+}
+
+func (r *Rule) redirectsToHTTPS(hostHasTLS bool) bool {
+	mode := r.Policy.HTTPSRedirect
+	return mode == model.RedirectAlways || (mode == model.RedirectTLSHosts && hostHasTLS)
 }
 
 // Lookup finds the rule for a request. It does not allocate for a plain request that belongs to one rule, unless it
