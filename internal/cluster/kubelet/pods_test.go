@@ -234,8 +234,10 @@ func TestAnUnknownImageIsErrImagePullAndThenBackOff(t *testing.T) {
 		"Failed: Error: ErrImagePull", `BackOff: Back-off pulling image "nosuch:1"`, "Failed: Error: ImagePullBackOff"} {
 		w.untilEvent("nowhere", text)
 	}
-	if body, code := w.call("/containerLogs/default/nowhere/main"); code != http.StatusBadRequest ||
-		!strings.Contains(body, "trying and failing to pull image") {
+	// After each back-off, the pull fails again. So the container alternates between the two reasons.
+	body, code := w.call("/containerLogs/default/nowhere/main")
+	namesPull := strings.Contains(body, "trying and failing to pull image") || strings.Contains(body, "image can't be pulled")
+	if code != http.StatusBadRequest || !namesPull {
 		t.Errorf("log: %d %s", code, body)
 	}
 	w.delete("nowhere", 30)
