@@ -93,7 +93,7 @@ func CodeTable() []CodeGroup {
 			{ClassUnserved, 0, "no controller serves the object"},
 			{AddressShared, 0, "several classes share one IP address"},
 			{Closed, 0, "requests fail closed: minato cannot enforce a security setting"},
-			{ProtectionWeak, 0, "some clients can bypass an allowlist"},
+			{ProtectionWeak, 0, "some clients can bypass an allowlist, a login or mTLS"},
 			{AuthUnreachable, 0, "the external authentication service has no ready endpoint"},
 			{CertificateMissing, 0, "the Secret of a host has no usable certificate"},
 			{CertificateUnused, 0, "clients get a different certificate from the configured one"},
