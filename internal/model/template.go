@@ -1,6 +1,9 @@
 package model
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // Template is a string with nginx variables, such as "https://$host$request_uri".
 type Template []TemplatePart
@@ -17,6 +20,16 @@ func (t Template) String() string {
 		}
 	}
 	return b.String()
+}
+
+// UsesAuthResponse reports whether the template contains a part of the auth server's response.
+func (t Template) UsesAuthResponse() bool {
+	return slices.ContainsFunc(t, func(p TemplatePart) bool { return IsAuthResponseVariable(p.Variable) })
+}
+
+// IsAuthResponseVariable reports whether a variable stands for a header or a cookie of the auth server's response.
+func IsAuthResponseVariable(name string) bool {
+	return strings.HasPrefix(name, "upstream_http_") || strings.HasPrefix(name, "upstream_cookie_")
 }
 
 // Limits on the total size of variable values, in bytes.

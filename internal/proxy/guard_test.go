@@ -158,3 +158,63 @@ func TestEachRuleAsksItsOwnQuestionAndKeepsItsOwnAnswer(t *testing.T) {
 		t.Errorf("the backend gets the user %s, and the client the cookies %s", got, cookies)
 	}
 }
+
+// echoingQuery starts an auth server that admits everybody, and returns its query's parameters as headers.
+func echoingQuery(t *testing.T) string {
+	return backend(t, func(w http.ResponseWriter, r *http.Request) {
+		for name, values := range r.URL.Query() {
+			w.Header().Set(name, values[0])
+		}
+	})
+}
+
+func TestTheBackendGetsTheHeadersOfEveryLoginOrNoRequest(t *testing.T) {
+	app := backend(t, func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, r.Header.Values("X-User"), r.Header.Values("Authorization"))
+	})
+	login := func(answer, more string) []string {
+		return []string{"auth-url: 'http://auth.default.svc.cluster.local/?" + answer + "'", more}
+	}
+	const (
+		listsUser   = "auth-response-headers: X-User"
+		snippetUser = "configuration-snippet: 'auth_request_set $u $upstream_http_x_name; proxy_set_header X-User $u;'"
+	)
+
+	for name, c := range map[string]struct {
+		serving, hidden []string
+		want            string
+	}{
+		"a snippet of the hidden rule": {nil, login("X-Name=ada", snippetUser), "[ada] ["},
+		"a snippet beside the same login": {login("X-Name=ada", "enable-cors: 'false'"), login("X-Name=ada", snippetUser),
+			"[ada] ["},
+		"a token beside a password": {[]string{"auth-type: basic", "auth-secret: users"},
+			login("Authorization=token", "auth-response-headers: 'Authorization,X-User'"), "[] [token]"},
+		"two logins that agree":    {login("X-User=ada", listsUser), login("X-Name=ada", snippetUser), "[ada] ["},
+		"two logins that disagree": {login("X-User=root", listsUser), login("X-User=guest", listsUser), "400 "},
+		"one login without a user": {login("X-User=root", listsUser), login("a=b", listsUser), "400 "},
+		"the other without a user": {login("a=b", listsUser), login("X-User=guest", listsUser), "400 "},
+	} {
+		s := startIngresses(t, usersSecret, serviceAt("app", app), serviceAt("auth", echoingQuery(t)),
+			ingressWith("all", "/(.*)", append(c.serving, "use-regex: 'true'")...),
+			ingressWith("api", "/api", c.hidden...))
+		_, got := s.send(http.MethodGet, "http://x/api/x", "X-User: forged", basicHeader("ada:secret"))
+		begins(t, name, got, c.want)
+		s.stop()
+	}
+}
+
+func TestAClientNamesItselfOnlyIfEveryLoginAllowsThat(t *testing.T) {
+	app := backend(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Values("Remote-User")) })
+	asking := func(path, allowed string) string {
+		return "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, " +
+			"http: {path: " + path + ", allowedHeaders: [" + allowed + "]}}},"
+	}
+	s := startRoutes(t, ruleWith("/", asking("/a", "Remote-User"))+ruleWith("/admin", asking("/b", "Cookie")),
+		serviceAt("app", app), serviceAt("auth", echoingQuery(t)))
+
+	for path, want := range map[string]string{"/other": "[root]", "/admin": "[]", "/admin;x": "[]"} {
+		if _, got := s.send(http.MethodGet, "http://x"+path, "Remote-User: root"); got != want {
+			t.Errorf("%s: the backend gets %s, want %s", path, got, want)
+		}
+	}
+}

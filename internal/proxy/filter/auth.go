@@ -190,9 +190,8 @@ func (x *exchange) copyProxyAuthorization(h *message.Header) {
 	}
 }
 
-// copyAuthHeadersToBackend copies the configured headers from the auth server's response to the backend request. auth
-// may be nil.
-func (x *exchange) copyAuthHeadersToBackend(auth *model.ExternalAuth) {
+// copyAuthHeaders copies the configured headers from the auth server's response to h. auth may be nil.
+func (x *exchange) copyAuthHeaders(h *message.Header, auth *model.ExternalAuth) {
 	if auth == nil {
 		return
 	}
@@ -208,10 +207,10 @@ func (x *exchange) copyAuthHeadersToBackend(auth *model.ExternalAuth) {
 	}
 
 	if auth.Filter == nil {
-		removeHeaderAliases(&x.out.Header, names)
-		x.addJoinedAuthHeaders(names)
+		removeHeaderAliases(h, names)
+		x.addJoinedAuthHeaders(h, names)
 	} else {
-		replaceWithAuthHeaders(&x.out.Header, x.authResponseHeader, names)
+		replaceWithAuthHeaders(h, x.authResponseHeader, names)
 	}
 }
 
@@ -224,9 +223,9 @@ func removeHeaderAliases(h *message.Header, names []string) {
 	})
 }
 
-// addJoinedAuthHeaders adds the named headers of the auth response to the backend request, except Host. It joins
-// repeated headers into one line, because ingress-nginx does so and many backends read only one line.
-func (x *exchange) addJoinedAuthHeaders(names []string) {
+// addJoinedAuthHeaders adds the named headers of the auth response to h, except Host. It joins repeated headers into
+// one line, because ingress-nginx does so and many backends read only one line.
+func (x *exchange) addJoinedAuthHeaders(h *message.Header, names []string) {
 	for i, name := range names {
 		field := message.Field{Name: name, Value: x.authResponseHeader.Join(name)}
 		if field.Is("Cookie") && x.nginxClass == nil {
@@ -235,7 +234,7 @@ func (x *exchange) addJoinedAuthHeaders(names []string) {
 		}
 
 		if field.Value != "" && !field.Is("Host") && !slices.ContainsFunc(names[:i], field.Is) {
-			x.out.Header = append(x.out.Header, field)
+			*h = append(*h, field)
 		}
 	}
 }

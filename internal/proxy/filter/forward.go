@@ -66,27 +66,27 @@ func buildBackendHeader(x *exchange) bool {
 		}
 	}
 
-	if len(x.guards) > 0 {
-		x.checkGuards(applyGuardLogin)
+	if x.checkAllRules(asksForPassword) {
+		out.Header.Del("Authorization") // the backend gets the password only if the rule sets this header below
+	}
+	if len(x.guards) > 0 && x.applyGuardLogins() {
+		return true
 	}
 
 	var auth *model.ExternalAuth
 	if x.policy.Access != nil {
 		auth = x.policy.Access.External
-		if x.policy.Access.Basic != nil {
-			out.Header.Del("Authorization") // the backend gets the password only if the rule sets this header below
-		}
 	}
 	switch {
 	case x.gateway == nil:
 		x.applyIngressPolicy()
-		x.copyAuthHeadersToBackend(auth)
+		x.copyAuthHeaders(&out.Header, auth)
 	case auth != nil && !auth.Filter.AfterHeaderFilter: // the route lists ExternalAuth before its header filter
-		x.copyAuthHeadersToBackend(auth)
+		x.copyAuthHeaders(&out.Header, auth)
 		x.modifyRequest(x.policy)
 	default:
 		x.modifyRequest(x.policy)
-		x.copyAuthHeadersToBackend(auth)
+		x.copyAuthHeaders(&out.Header, auth)
 	}
 
 	if x.errorPageStatus != 0 {

@@ -1,6 +1,10 @@
 package filter
 
 import (
+	"net/http"
+	"slices"
+
+	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/route/table"
 )
@@ -45,17 +49,46 @@ func (x *exchange) checkGuards(check func(*exchange) bool) (answered bool) {
 	return answered
 }
 
-// applyGuardLogin treats the login of a guard like the rule's own: the backend gets the auth server's headers instead
-// of the client's, and no password. It never answers the request.
-func applyGuardLogin(x *exchange) bool {
-	access := x.policy.Access
-	if access == nil {
+func asksForPassword(x *exchange) bool { return x.policy.Access != nil && x.policy.Access.Basic != nil }
+
+// applyGuardLogins treats the logins of the guards like the rule's own: the backend gets the auth servers' headers
+// instead of the client's. If the servers disagree about a header, the request is rejected, because the backend would
+// take one server's user for the other's.
+func (x *exchange) applyGuardLogins() (answered bool) {
+	var merged message.Header
+	x.checkAllRules(func(x *exchange) bool {
+		x.applyLogin(&merged)
 		return false
+	})
+
+	disagrees := func(x *exchange) bool {
+		own := merged.Clone()
+		x.applyLogin(&own)
+		return slices.ContainsFunc(slices.Concat(merged, own), func(f message.Field) bool {
+			return !f.Is("Set-Cookie") && own.Join(f.Name) != merged.Join(f.Name)
+		})
+	}
+	if x.checkAllRules(disagrees) {
+		return x.reject(model.CauseBadRequest, http.StatusBadRequest, "The path is ambiguous.")
 	}
 
-	if access.Basic != nil {
-		x.out.Header.Del("Authorization")
+	return x.checkGuards(func(x *exchange) bool {
+		x.applyLogin(&x.out.Header)
+		return false
+	})
+}
+
+// applyLogin replaces all headers of h that the rule takes from its auth server, including those that a snippet sets.
+func (x *exchange) applyLogin(h *message.Header) {
+	access := x.policy.Access
+	if access == nil {
+		return
 	}
-	x.copyAuthHeadersToBackend(access.External)
-	return false
+
+	for _, header := range x.policy.RequestHeaders {
+		if header.Value.UsesAuthResponse() {
+			setOrDeleteHeader(h, header.Name, x.expandTemplate(header.Value))
+		}
+	}
+	x.copyAuthHeaders(h, access.External)
 }

@@ -19,9 +19,9 @@ func isIdentityHeader(field message.Field) bool {
 	return identityHeaders.Has(name) || model.IsOAuth2ProxyHeader(name)
 }
 
-// removeForgedIdentity removes the client's own identity headers, except those that the filter sends to its server. A
-// backend behind a login trusts them, whether or not allowedResponseHeaders lists them. Only the first filter of a
-// request removes them, because later ones would remove what a server has set.
+// removeForgedIdentity removes the client's own identity headers, except those that the filter and those of all guards
+// send to their servers. A backend behind a login trusts them, whether or not allowedResponseHeaders lists them. Only
+// the first filter of a request removes them, because later ones would remove what a server has set.
 func (x *exchange) removeForgedIdentity(filter *model.AuthFilter) {
 	if x.identityChecked {
 		return
@@ -29,7 +29,12 @@ func (x *exchange) removeForgedIdentity(filter *model.AuthFilter) {
 	x.identityChecked = true
 
 	isForged := func(field message.Field) bool {
-		return isIdentityHeader(field) && !slices.ContainsFunc(filter.Headers, field.Is)
+		isUnlisted := func(f *model.AuthFilter) bool { return !slices.ContainsFunc(f.Headers, field.Is) }
+		isUnlistedByGuard := func(g guard) bool {
+			access := g.rule.Policy.Access
+			return access != nil && g.rule.AuthPool != nil && isUnlisted(access.External.Filter)
+		}
+		return isIdentityHeader(field) && (isUnlisted(filter) || slices.ContainsFunc(x.guards, isUnlistedByGuard))
 	}
 	if slices.ContainsFunc(x.in.Header, isForged) {
 		x.in.Header = slices.DeleteFunc(slices.Clone(x.in.Header), isForged) // the HTTP server owns the original

@@ -33,7 +33,7 @@ func (r *Rule) AtLeastAsStrict(other *Rule) bool {
 		return true
 	case other.BlocksAll() || a == nil:
 		return false
-	case (a == b || reflect.DeepEqual(a, b)) && r.sendsAuthRequestLike(other):
+	case (a == b || reflect.DeepEqual(a, b)) && r.usesAuthServerLike(other):
 		return true
 	}
 
@@ -42,7 +42,7 @@ func (r *Rule) AtLeastAsStrict(other *Rule) bool {
 	coversAllowlist := len(b.Allow) == 0 || (len(a.Allow) > 0 && model.PrefixesCover(b.Allow, a.Allow))
 	coversBasicAuth := b.Basic == nil || (a.Basic != nil && r.hasSamePasswords(other))
 	coversExternalAuth := b.External == nil ||
-		(a.External != nil && externalAuthAtLeastAsStrict(a.External, b.External) && r.sendsAuthRequestLike(other))
+		(a.External != nil && externalAuthAtLeastAsStrict(a.External, b.External) && r.usesAuthServerLike(other))
 	return !a.SatisfyAny && coversAllowlist && model.PrefixesCover(a.Deny, b.Deny) &&
 		coversBasicAuth && coversExternalAuth
 }
@@ -78,13 +78,18 @@ func externalAuthAtLeastAsStrict(a, b *model.ExternalAuth) bool {
 	return true
 }
 
-// sendsAuthRequestLike reports whether two rules agree on what an auth server's request gets from outside their access
-// control: the pool, and the headers of a filter that comes first. other must have access control.
-func (r *Rule) sendsAuthRequestLike(other *Rule) bool {
+// usesAuthServerLike compares the parts of a login that are outside a rule's access control: the pool, the headers of a
+// filter that comes first, and the headers that a snippet takes from the answer. other must have access control.
+func (r *Rule) usesAuthServerLike(other *Rule) bool {
 	auth := other.Policy.Access.External
 	afterHeaderFilter := auth != nil && auth.Filter != nil && auth.Filter.AfterHeaderFilter
 	sameHeaders := !afterHeaderFilter || reflect.DeepEqual(r.Policy.RequestHeaders, other.Policy.RequestHeaders)
-	return sameHeaders && r.SameAuthPool(other)
+
+	isMissingIdentity := func(wanted model.Header) bool {
+		isSame := func(h model.Header) bool { return reflect.DeepEqual(h, wanted) }
+		return wanted.Value.UsesAuthResponse() && !slices.ContainsFunc(r.Policy.RequestHeaders, isSame)
+	}
+	return sameHeaders && r.SameAuthPool(other) && !slices.ContainsFunc(other.Policy.RequestHeaders, isMissingIdentity)
 }
 
 // SameAuthPool reports whether two rules have the same AuthPool, or none.

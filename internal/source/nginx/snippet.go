@@ -76,8 +76,7 @@ func setsAuthVariable(d nginxconf.Directive) bool {
 	if name == "" || isKnownVariable(name) {
 		return false
 	}
-	source := variableName(d.Args[1])
-	return strings.HasPrefix(source, "upstream_http_") || strings.HasPrefix(source, "upstream_cookie_")
+	return model.IsAuthResponseVariable(variableName(d.Args[1]))
 }
 
 // readSnippets reads the snippets of an Ingress and merges them with the location-snippet of the class. It must run
