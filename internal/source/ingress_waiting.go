@@ -52,7 +52,10 @@ func differsOnlyInReferences(a, b *model.Ingress) bool {
 	withoutNames := func(annotations map[string]string) map[string]string {
 		masked := maps.Clone(annotations)
 		for key, value := range masked {
-			if value != "" && ingress.MatchesAny(referenceAnnotations, key[strings.LastIndexByte(key, '/')+1:]) {
+			switch {
+			case !ingress.IsForController(key, value): // such as a deployment tool's checksum
+				delete(masked, key)
+			case value != "" && ingress.MatchesAny(referenceAnnotations, key[strings.LastIndexByte(key, '/')+1:]):
 				masked[key] = "name"
 			}
 		}

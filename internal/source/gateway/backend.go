@@ -38,9 +38,6 @@ func (b *backendResolver) resolveRules(rules []model.RouteRule) []model.RouteRul
 			b.resolveBackend(&rule.Backends[k], rule.Policy.Upstream)
 		}
 
-		if rule.Policy.ProtectionConfigMap != "" {
-			b.resolveProtection(i, rule)
-		}
 		if rule.Auth != nil {
 			rule.Auth = new(*rule.Auth)
 			b.resolveBackend(rule.Auth, model.Upstream{})
@@ -52,6 +49,10 @@ func (b *backendResolver) resolveRules(rules []model.RouteRule) []model.RouteRul
 		rule.Mirrors = slices.Clone(rule.Mirrors)
 		for k := range rule.Mirrors {
 			b.resolveBackend(&rule.Mirrors[k].Backend, rule.Policy.Upstream)
+		}
+
+		if rule.HasProtectionFilter() { // last, because lastProtection compares the resolved rule
+			b.resolveProtection(i, rule)
 		}
 	}
 	return rules

@@ -55,7 +55,7 @@ func (b *backendResolver) protectedPolicy(rule *model.RouteRule) (*model.RoutePo
 	isUnread := b.dependOnWatched(configMap)
 	protection := b.Protection(configMap.ObjectName)
 	if isUnread {
-		if last, ok := b.lastProtection(rule.Matches); ok {
+		if last, ok := b.lastProtection(rule); ok {
 			protection = last
 		}
 	}
@@ -75,8 +75,7 @@ func (b *backendResolver) protectedPolicy(rule *model.RouteRule) (*model.RoutePo
 		access.External = policy.Access.External
 	}
 	if access.Basic != nil {
-		access.Basic = new(*access.Basic)
-		if failure := b.resolvePasswords(access.Basic, configMap, rule.Matches); failure != nil {
+		if failure := b.resolvePasswords(&access, configMap, rule); failure != nil {
 			return nil, failure
 		}
 	}
@@ -85,11 +84,14 @@ func (b *backendResolver) protectedPolicy(rule *model.RouteRule) (*model.RoutePo
 	return &policy, nil
 }
 
-// resolvePasswords sets the passwords of basic, which comes from configMap. With AnalyzeAllGateways, an unusable Secret
+// resolvePasswords sets the passwords of access, which comes from configMap. With AnalyzeAllGateways, an unusable Secret
 // is no problem, and nobody can log in.
 func (b *backendResolver) resolvePasswords(
-	basic *model.BasicAuth, configMap model.ObjectRef, matches []model.RouteMatch,
+	access *model.AccessControl, configMap model.ObjectRef, rule *model.RouteRule,
 ) *problem {
+	basic := new(*access.Basic)
+	access.Basic = basic
+
 	secret := newObjectRef(KindSecret, b.Ref.Namespace, basic.Secret)
 	if IsInvalidName(secret.ObjectName) { // minato cannot watch such a Secret
 		return problemf(model.ReasonInvalidProtection, "%s cannot be used: no Secret can have the name %q",
@@ -98,8 +100,10 @@ func (b *backendResolver) resolvePasswords(
 
 	isUnread := b.dependOnWatched(model.ObjectRef{Kind: KindPasswordSecret, ObjectName: secret.ObjectName})
 	if isUnread {
-		if last, ok := b.lastProtection(matches); ok && last.Access != nil && last.Access.Basic != nil {
-			*basic = *last.Access.Basic
+		// Keep the last address lists too, or the old passwords could work from addresses that they never did.
+		if last, ok := b.lastProtection(rule); ok && last.Access != nil && last.Access.Basic != nil {
+			last.Access.External = access.External
+			*access = *last.Access
 			return nil
 		}
 	}

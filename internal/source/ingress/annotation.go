@@ -253,6 +253,12 @@ func ignoredOnCanary(annotations map[string]string, handled map[string]bool, cla
 	return ignored
 }
 
+// IsForController reports whether an annotation is meant for any ingress controller.
+func IsForController(key, value string) bool {
+	_, forController := classifyAnnotation(key, value)
+	return forController
+}
+
 // RestrictsAccess reports whether an annotation asks any ingress controller to restrict access.
 func RestrictsAccess(key, value string) bool {
 	intent, _ := classifyAnnotation(key, value)

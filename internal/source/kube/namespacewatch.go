@@ -55,7 +55,8 @@ func (n *namespaceWatch) run(ctx context.Context) {
 	reader.Go(func() { n.readNewReferences(ctx) })
 
 	client := NewResourceClient(n.client, n.input.Kind, n.input.Query)
-	lister := currentLister{lister: failClosedLister{lister: client, onForbidden: n.storeForbidden}, onList: n.beginList}
+	closeAll := func(err error) { n.storeForbidden(n.followed, err) }
+	lister := currentLister{lister: failClosedLister{lister: client, onForbidden: closeAll}, onList: n.beginList}
 	n.newReflector(n.input, lister, n, newWatchBackoff()).RunWithContext(ctx)
 }
 
@@ -107,13 +108,13 @@ func (n *namespaceWatch) store(name model.ObjectName, obj source.Converted) {
 	n.queue.push(unthrottled, func(b *source.Batch) { n.input.StoreResponse(b, name, objects, nil) })
 }
 
-// storeForbidden queues a placeholder for each object, because RBAC forbids reading them. Keeping the last version
-// would hide every later change.
-func (n *namespaceWatch) storeForbidden(readErr error) {
+// storeForbidden queues a placeholder for each of the objects, because RBAC forbids reading them. Keeping the last
+// version would hide every later change. objects is one of the maps that n.mu protects.
+func (n *namespaceWatch) storeForbidden(objects map[model.ObjectName]int, readErr error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	for name := range n.followed {
+	for name := range objects {
 		n.queue.push(unthrottled, func(b *source.Batch) { n.input.StoreResponse(b, name, nil, readErr) })
 	}
 }
@@ -132,8 +133,8 @@ func (n *namespaceWatch) readNewReferences(ctx context.Context) {
 		n.mu.Unlock()
 
 		if err := n.readAll(ctx, requests); err != nil {
-			if apierrors.IsForbidden(err) {
-				n.storeForbidden(err)
+			if apierrors.IsForbidden(err) { // the watch still follows the other objects
+				n.storeForbidden(n.unreadFor, err)
 			}
 			_ = wake.Sleep(ctx, readRetryDelay) // if ctx is canceled, the loop ends anyway
 			n.wakeReader.Notify()

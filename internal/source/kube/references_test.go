@@ -253,3 +253,37 @@ func TestPasswordsAreNotKeptIfTheWatchOfTheirNamespaceIsForbidden(t *testing.T) 
 		return s.Ingress(model.NameOf(site)).Protection().IsRequested()
 	})
 }
+
+func TestAForbiddenReadOfANewReferenceClosesOnlyItsOwnIngress(t *testing.T) {
+	withSecret := func(name string) *networkingv1.Ingress {
+		other := site.DeepCopy()
+		other.Name = name
+		other.Annotations[nginx.AnnotationPrefix+"auth-secret"] = name
+		return other
+	}
+	objects := []runtime.Object{node1, namespace, users, frames, class, site}
+	for n := range maxWatchesByName {
+		objects = append(objects, withSecret(fmt.Sprint("other", n)))
+	}
+
+	client := fake.NewClientset(objects...)
+	client.PrependReactor("list", "secrets", func(a clienttesting.Action) (bool, runtime.Object, error) {
+		isNew := a.(clienttesting.ListAction).GetListRestrictions().Fields.String() == "metadata.name=new"
+		return isNew, nil, apierrors.NewForbidden(a.GetResource().GroupResource(), "", context.Canceled)
+	})
+	b := watchQuickly(t, client, metalLBClient(), time.Hour, WatchOptions{WatchIngresses: true})
+	eventually(t, b, "the password", func(s *model.Snapshot) bool { return s.IngressesSynced && adaMayEnter(s) })
+
+	added := withSecret("new")
+	if err := client.Tracker().Add(added); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, b, "the refusal", func(s *model.Snapshot) bool {
+		ing := s.Ingress(model.NameOf(added))
+		return ing != nil && strings.Contains(strings.Join(ing.Protection().Annotations, ""), "forbidden")
+	})
+
+	if !adaMayEnter(b.Current()) {
+		t.Error("an Ingress whose Secret is still watched has lost its passwords")
+	}
+}

@@ -209,9 +209,14 @@ func checkReplacedReferences(t *testing.T, others []string) {
 		configMap("second-new", "allowlist-source-range: 10.3.0.0/16"),
 		routeProtectedBy("limited", "limited"), configMap("limited", "limit-rps: '1'"),
 		passwords("second-added", "second"), passwords("second-narrowed", "second"),
-		configMap("login", "auth-type: basic, auth-secret: first"),
+		configMap("login", "allowlist-source-range: 10.1.0.0/16, auth-type: basic, auth-secret: first"),
 		passwords("first", "first"), passwords("second", "second"), passwords("second-ingress", "second"),
 		authority("first-ca", 1), authority("second-client-ca", 2), authority("second-backend-ca", 3))
+	w.create(passwords("second-anywhere", "second"), passwords("second-hashed", "second"),
+		"{apiVersion: v1, kind: Service, metadata: {name: admin}, spec: {ports: [{port: 80}]}}")
+	for _, change := range []string{"backend", "host", "parent"} {
+		w.create(configMap("second-"+change, "allowlist-source-range: 10.4.0.0/16"))
+	}
 	must(w.admin.NetworkingV1().IngressClasses().Create(t.Context(), &networkingv1.IngressClass{
 		ObjectMeta: metav1.ObjectMeta{Name: "minato"},
 		Spec:       networkingv1.IngressClassSpec{Controller: ingress.ControllerName},
@@ -232,6 +237,18 @@ func checkReplacedReferences(t *testing.T, others []string) {
 	}
 	ingressAccess := func() string { return describeAccess(r.Current().Ingress(name("i")).Policy().Access) }
 	ingressIsClosed := func() string { return fmt.Sprint(r.Current().Ingress(name("i")).Protection().IsRequested()) }
+	ranges := func(route string) func() string {
+		return func() string {
+			if rule := r.rules(route)[0]; rule.Problem == "" {
+				return fmt.Sprint(rule.Policy.Access.Allow)
+			}
+			return "closed"
+		}
+	}
+	moved := func(configMap, path, value string) string {
+		return fmt.Sprintf("[{op: replace, path: %s, value: %s}, {op: add, path: %s, value: %s}]",
+			filterName, configMap, path, value)
+	}
 	const firstUser, secondUser = "first=true second=false", "first=false second=true"
 
 	for _, c := range []struct {
@@ -253,6 +270,17 @@ func checkReplacedReferences(t *testing.T, others []string) {
 			"open", "closed", secondUser},
 		{"Ingress/i", "{metadata: {annotations: {" + basicAuth + "second-narrowed, " +
 			"nginx.ingress.kubernetes.io/limit-rps: '1'}}}", ingressIsClosed, "false", "true", "false"},
+		// The last settings are never combined with new ones, and other tools' annotations do not count.
+		{"ConfigMap/login", "{data: {allowlist-source-range: null, auth-secret: second-anywhere}}", ranges("users"),
+			"[10.1.0.0/16]", "[10.1.0.0/16]", "[]"},
+		{"HTTPRoute/limited", moved("second-backend", "/spec/rules/0/backendRefs/0/name", "admin"), rule("limited"),
+			secondUser, "closed", "[10.4.0.0/16]"},
+		{"HTTPRoute/limited", moved("second-host", "/spec/hostnames", "[admin.test]"), rule("limited"),
+			"[10.4.0.0/16]", "closed", "[10.4.0.0/16]"},
+		{"HTTPRoute/limited", moved("second-parent", "/spec/parentRefs/0/port", "80"), rule("limited"),
+			"[10.4.0.0/16]", "closed", "[10.4.0.0/16]"},
+		{"Ingress/i", "{metadata: {annotations: {" + basicAuth + "second-hashed, kapp.k14s.io/original: x}}}",
+			ingressIsClosed, "false", "false", "false"},
 		// A rule that gains protection does not stay open.
 		{"HTTPRoute/open", "[{op: add, path: /spec/rules/0/filters, value: [{type: ExtensionRef, " +
 			"extensionRef: {group: '', kind: ConfigMap, name: second-new}}]}]", rule("open"), "open", "closed", "[10.3.0.0/16]"},
