@@ -371,6 +371,7 @@ func (r *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 		StateDir:            dir,
 		PodLogsDir:          filepath.Join(dir, "logs"),
 		SeccompDir:          filepath.Join(r.inst.StateDir, "seccomp"),
+		PullRecordsDir:      filepath.Join(r.containerdConfig().RootDir(), "minato-pulls"), // lasts as long as the images
 		CgroupRoot:          r.inst.CgroupRoot(),
 		Evictor:             evictor,
 		OnPodStartCheck:     func(err error) { r.reportPodStartError(n.Name, err) },

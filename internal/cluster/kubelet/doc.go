@@ -14,7 +14,7 @@
 //
 // The files, in reading order:
 //
-//	kubelet.go       Kubelet: creates and runs all the components below
+//	kubelet.go       Kubelet: creates and runs all the components below; config.go has its settings
 //	node.go          nodeUpdater: maintains the Node and its Lease; nodestatus.go computes the Node's status
 //	workers.go       podWorkers: a worker for each pod
 //	desired.go       desiredPod: the desired state that a worker reconciles
@@ -22,7 +22,7 @@
 //	admit.go         admission: decides whether a pod may run or be resized on this node
 //	plan.go          planPod: computes the actions that a pod needs; execute.go performs them
 //	start.go         containerStarter, podStarter: pull, create and start; backoff.go delays restarts
-//	pull.go          imagePuller: pulls images
+//	pull.go          imagePuller: pulls images; pullrecords.go remembers who may use a private one
 //	sandbox.go       podConfigGenerator: CRI configurations; also container.go, security.go and hostname.go
 //	sources.go       podDataSources: Services, ConfigMaps and Secrets for environment variables and volumes
 //	mount.go         podVolumes: keeps the volumes of a pod up to date; refresh.go watches for changes

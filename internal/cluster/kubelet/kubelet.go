@@ -3,14 +3,10 @@
 package kubelet
 
 import (
-	"cmp"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"net"
 	"net/netip"
 	"os"
@@ -23,10 +19,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	informers "k8s.io/client-go/informers/core/v1"
-	"k8s.io/client-go/kubernetes"
-	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
-	internalapi "k8s.io/cri-api/pkg/apis"
 	"k8s.io/kubernetes/pkg/kubelet/network/dns"
 	kubetypes "k8s.io/kubernetes/pkg/kubelet/types"
 
@@ -35,78 +28,13 @@ import (
 	"minato/internal/cluster/kubelet/server"
 	"minato/internal/cluster/kubelet/usage"
 	"minato/internal/cluster/kubelet/volumes"
-	"minato/internal/cluster/localpv"
 	"minato/internal/model"
 	"minato/internal/sys/idmap"
-	"minato/internal/sys/netns"
 	"minato/internal/sys/wake"
 )
 
 // Port is the port that every kubelet serves on.
 const Port = model.KubeletPort
-
-// Config configures the kubelet of a node. All fields without "optional" are required.
-type Config struct {
-	NodeName  string
-	Addresses []netip.Addr // the node's addresses, primary first; at most one per IP family
-	Netns     netns.NS     // the node's network namespace; the zero value is the host's
-	// Listen, optional, creates the listener for the kubelet's HTTPS server. The default listens in Netns.
-	Listen   func(ctx context.Context, address string) (net.Listener, error)
-	PodCIDRs []string // optional: set on the Node object if it has no pod CIDRs yet
-	Labels   map[string]string
-
-	Client         kubernetes.Interface
-	Services       corelisters.ServiceLister // lists the Services of all namespaces
-	ServicesSynced func() bool
-
-	// ConfigMaps and Secrets, optional, let volumes be updated as soon as one of these objects changes. Without them an
-	// update takes up to 30 seconds.
-	ConfigMaps, Secrets cache.SharedIndexInformer
-
-	Runtime internalapi.RuntimeService
-	Images  internalapi.ImageManagerService
-	// Registries, optional, are the runtime's settings for mirrors and private CAs.
-	Registries Registries
-	// WatchExits, optional, calls exited with the ID of each container that exits (see containerd.Daemon). It returns when
-	// its connection to the runtime breaks. If WatchExits is nil, polling notices an exit within a second.
-	WatchExits func(ctx context.Context, exited func(id string)) error
-
-	// WaitPodWithdrawn, optional, blocks until no node sends new connections to a terminating pod. It returns at once for
-	// a pod that no Service selects, and returns an error if ctx is done first.
-	WaitPodWithdrawn func(ctx context.Context, namespace, name string) error
-	// WaitDataplaneSynced, optional, blocks until every node has replaced the Service rules left by the previous minato
-	// process with current ones. It is called at most once.
-	WaitDataplaneSynced func(ctx context.Context) error
-
-	ClusterDNS     []netip.Addr
-	ClusterDomain  string
-	HostResolvConf string // optional: /etc/resolv.conf by default
-	// IsUnsafeSearchDomain, optional, selects the search domains of the host that pods must not inherit.
-	IsUnsafeSearchDomain func(domain string) bool
-
-	ServingCert func() *tls.Certificate // valid for the node's address and name
-	ClientCA    *x509.CertPool          // verifies client certificates; members of system:masters have full access
-
-	VolumeDir  localpv.Dir // holds persistent volumes; nodes may share it
-	StateDir   string      // holds a directory of volumes and files for each pod; not shared with other nodes
-	PodLogsDir string      // holds pod logs; not shared with other nodes
-	// ManifestDir holds the manifests of static pods. It is created if missing. Optional: by default it is "manifests" in
-	// StateDir.
-	ManifestDir string
-	SeccompDir  string // optional: holds seccomp profiles of type Localhost; nodes may share it
-	CgroupRoot  string // parent cgroup of all pods, such as "/minato-NAME"
-
-	Evictor *Evictor // optional: without it, no pod is evicted for its disk usage
-
-	// OnPodStartCheck, optional, is called every few seconds. It gets an error if the node cannot start any pod, and nil
-	// otherwise.
-	OnPodStartCheck func(error)
-	// RuntimeDirs and RuntimeBinaries, optional, are the directories and binaries that the runtime needs to start any pod.
-	RuntimeDirs, RuntimeBinaries []string
-
-	LeaseInterval time.Duration // optional: 3 s by default; the node controller tolerates a few missed renewals
-	Log           *slog.Logger
-}
 
 // Kubelet runs the pods of one node.
 type Kubelet struct {
@@ -192,25 +120,6 @@ func New(cfg Config) (*Kubelet, error) {
 	}, nil
 }
 
-func (cfg *Config) validateAndSetDefaults() error {
-	if cfg.NodeName == "" || len(cfg.Addresses) == 0 || cfg.Client == nil || cfg.Runtime == nil || cfg.Images == nil {
-		return errors.New("name, address, API client and runtime are needed")
-	}
-
-	if cfg.Listen == nil {
-		netns := cfg.Netns
-		cfg.Listen = func(ctx context.Context, address string) (net.Listener, error) {
-			return netns.Listen(ctx, "tcp", address)
-		}
-	}
-
-	cfg.LeaseInterval = cmp.Or(cfg.LeaseInterval, 3*time.Second)
-	cfg.ManifestDir = cmp.Or(cfg.ManifestDir, filepath.Join(cfg.StateDir, "manifests"))
-	cfg.HostResolvConf = cmp.Or(cfg.HostResolvConf, "/etc/resolv.conf")
-	cfg.Log = cfg.Log.With("node", cfg.NodeName)
-	return nil
-}
-
 // newWorkerDeps creates the components that all pod workers share.
 func newWorkerDeps(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, recorder *recorder,
 	startedAt time.Time) *workerDeps {
@@ -252,6 +161,7 @@ func newWorkerDeps(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, r
 
 	images := newImagePuller(cfg.Client, cfg.Images, recorder, cfg.Log)
 	images.registries = cfg.Registries
+	images.records = pullRecords{dir: cfg.PullRecordsDir}
 
 	upstreamDNS := dns.NewConfigurer(recorder, recorder.node, toNetIPs(cfg.Addresses), toNetIPs(cfg.ClusterDNS),
 		cfg.ClusterDomain, cfg.HostResolvConf)

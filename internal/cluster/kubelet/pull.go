@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -55,6 +56,7 @@ type imagePuller struct {
 	log      *slog.Logger
 
 	registries Registries // may be nil
+	records    pullRecords
 
 	backOff     *flowcontrol.Backoff
 	mu          sync.Mutex
@@ -103,15 +105,25 @@ func (p *imagePuller) ensureImage(ctx context.Context, pod *v1.Pod, c *v1.Contai
 	if digest == "" && !strings.HasSuffix(name, ":"+tag) {
 		name += ":" + tag
 	}
+	image := wantedImage{name: name, repository: repository}
 	if c.ImagePullPolicy == v1.PullAlways {
-		return p.pullImage(ctx, pod, c, sandbox, name, repository)
+		return p.pullImage(ctx, pod, c, sandbox, image)
 	}
 
 	response, err := p.images.ImageStatus(ctx, &cri.ImageSpec{Image: name}, false)
-	switch {
-	case err != nil:
+	if err != nil {
 		return fail(events.FailedToInspectImage, reasonImageInspectError, "Failed to inspect image %q: %v", name, err)
-	case response.GetImage() != nil:
+	}
+
+	isPresent := response.GetImage() != nil
+	if isPresent {
+		if image.isPrivate, err = p.isPrivate(ctx, pod, image, response.Image.Id); err != nil {
+			return "", &startError{reason: reasonErrImagePull, message: err.Error()}
+		}
+	}
+
+	switch {
+	case isPresent && !image.isPrivate:
 		p.recorder.containerEvent(pod, c, v1.EventTypeNormal, events.PulledImage,
 			fmt.Sprintf("Container image %q already present on machine and can be accessed by the pod", c.Image))
 		return response.Image.Id, nil
@@ -119,13 +131,65 @@ func (p *imagePuller) ensureImage(ctx context.Context, pod *v1.Pod, c *v1.Contai
 		return fail(events.ErrImageNeverPullPolicy, reasonErrImageNeverPull,
 			"Container image %q is not present with pull policy of Never", c.Image)
 	}
-	return p.pullImage(ctx, pod, c, sandbox, name, repository)
+	return p.pullImage(ctx, pod, c, sandbox, image)
+}
+
+// wantedImage is the image of a container.
+type wantedImage struct {
+	name, repository string
+	isPrivate        bool // it is present, but was pulled with a secret that the pod lacks
+}
+
+// isPrivate reports whether a pod must pull an image that is present, to prove that it has access to it.
+func (p *imagePuller) isPrivate(ctx context.Context, pod *v1.Pod, image wantedImage, id string) (bool, error) {
+	granted, isOpen := p.records.lookup(image.repository, id)
+	if isOpen {
+		return false, nil
+	}
+
+	logins, err := p.lookupLogins(ctx, pod, image.repository)
+	isGranted := func(grant string) bool { return slices.Contains(granted, grant) }
+	hasAccess := func(login pullLogin) bool { return slices.ContainsFunc(grants(login), isGranted) }
+	return !slices.ContainsFunc(logins, hasAccess), err
+}
+
+// pullAndRecord pulls an image with one login, and records who may use it. An anonymous pull needs a record only to open
+// a private image.
+func (p *imagePuller) pullAndRecord(
+	ctx context.Context, image wantedImage, login pullLogin, sandbox *cri.PodSandboxConfig,
+) (id string, err error) {
+	var auth *cri.AuthConfig
+	if login.Source != nil {
+		auth = &cri.AuthConfig{
+			Username:      login.Username,
+			Password:      login.Password,
+			Auth:          login.Auth,
+			ServerAddress: login.ServerAddress,
+			IdentityToken: login.IdentityToken,
+			RegistryToken: login.RegistryToken,
+		}
+	}
+
+	pull := func() (string, error) {
+		return p.images.PullImage(ctx, &cri.ImageSpec{Image: image.name}, auth, sandbox)
+	}
+	if auth == nil && !image.isPrivate {
+		return pull()
+	}
+
+	if id, err = p.records.record(image.repository, login, pull); err != nil {
+		return "", err
+	}
+	if err := p.records.prune(ctx, p.images); err != nil {
+		p.log.Warn("cannot delete the pull records of removed images", "error", err)
+	}
+	return id, nil
 }
 
 // pullImage pulls an image unless its back-off is still running, and returns the image ID. It tries each matching pull
 // secret in turn.
-func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Container, sandbox *cri.PodSandboxConfig, name,
-	repository string) (string, error) {
+func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Container, sandbox *cri.PodSandboxConfig,
+	image wantedImage) (string, error) {
 	key := pullKey(pod, c.Image)
 	if p.backOff.IsInBackOffSinceUpdate(key, time.Now()) {
 		message := fmt.Sprintf("Back-off pulling image %q", c.Image)
@@ -137,7 +201,7 @@ func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Containe
 		return "", &startError{reason: reasonImagePullBackOff, message: message, retryAt: last.retryAt}
 	}
 
-	auths, err := p.lookupCredentials(ctx, pod, repository)
+	logins, err := p.lookupLogins(ctx, pod, image.repository)
 	if err != nil {
 		return "", &startError{reason: reasonErrImagePull, message: err.Error()}
 	}
@@ -149,8 +213,8 @@ func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Containe
 
 	start := time.Now()
 	var ref string
-	for _, auth := range auths {
-		ref, err = p.images.PullImage(ctx, &cri.ImageSpec{Image: name}, auth, sandbox)
+	for _, login := range logins {
+		ref, err = p.pullAndRecord(ctx, image, login, sandbox)
 		if err == nil {
 			break
 		}
@@ -163,10 +227,10 @@ func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Containe
 
 		message := status.Convert(err).Message()
 		if status.Code(err) == codes.NotFound && p.registries != nil {
-			// Diagnose with the credentials of the last attempt, which produced err. They are nil for an anonymous pull.
-			last := auths[len(auths)-1]
-			login := authn.Basic{Username: last.GetUsername(), Password: last.GetPassword()}
-			message = p.registries.Diagnose(ctx, name, login, message)
+			// Diagnose with the credentials of the last attempt, which produced err.
+			last := logins[len(logins)-1]
+			login := authn.Basic{Username: last.Username, Password: last.Password}
+			message = p.registries.Diagnose(ctx, image.name, login, message)
 		}
 
 		p.recorder.containerEvent(pod, c, v1.EventTypeWarning, events.FailedToPullImage,
@@ -186,11 +250,9 @@ func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Containe
 	return ref, nil
 }
 
-// lookupCredentials returns the credentials to try for a repository, from the pod's imagePullSecrets. If none match, it
-// returns a single nil entry, which pulls anonymously.
-func (p *imagePuller) lookupCredentials(
-	ctx context.Context, pod *v1.Pod, repository string,
-) ([]*cri.AuthConfig, error) {
+// lookupLogins returns the logins to try for a repository, from the pod's imagePullSecrets. If none match, it returns
+// the anonymous login.
+func (p *imagePuller) lookupLogins(ctx context.Context, pod *v1.Pod, repository string) ([]pullLogin, error) {
 	var pullSecrets []v1.Secret
 	for _, ref := range pod.Spec.ImagePullSecrets {
 		secret, err := p.client.CoreV1().Secrets(pod.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
@@ -209,23 +271,11 @@ func (p *imagePuller) lookupCredentials(
 		return nil, fmt.Errorf("image pull secrets: %w", err)
 	}
 
-	credentials, _ := keyring.Lookup(repository)
-	if len(credentials) == 0 {
-		return []*cri.AuthConfig{nil}, nil
+	logins, _ := keyring.Lookup(repository)
+	if len(logins) == 0 {
+		return []pullLogin{{}}, nil
 	}
-
-	var auths []*cri.AuthConfig
-	for _, c := range credentials {
-		auths = append(auths, &cri.AuthConfig{
-			Username:      c.Username,
-			Password:      c.Password,
-			Auth:          c.Auth,
-			ServerAddress: c.ServerAddress,
-			IdentityToken: c.IdentityToken,
-			RegistryToken: c.RegistryToken,
-		})
-	}
-	return auths, nil
+	return logins, nil
 }
 
 // readImageUser returns the user that an image is configured with.

@@ -27,7 +27,7 @@ func serveFailingRegistry(t *testing.T) (host string) {
 	store := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	pushes := httptest.NewServer(store)
 	defer pushes.Close()
-	for _, repository := range []string{"limited", "blocked", "filtered"} {
+	for _, repository := range []string{"limited", "blocked", "filtered", "owned"} {
 		image, _ := random.Image(100, 1)
 		tag, _ := name.NewTag(pushes.Listener.Addr().String() + "/" + repository)
 		if err := remote.Write(tag, image); err != nil {
@@ -62,17 +62,53 @@ func serveFailingRegistry(t *testing.T) (host string) {
 	return server.Listener.Addr().String()
 }
 
-func TestAFailedPullNamesItsCause(t *testing.T) {
-	w := newWorld(t, netns.NS{})
-	host := serveFailingRegistry(t)
-	for secret, password := range map[string]string{"right": "canary", "wrong": "old-canary"} {
+// addPullSecrets adds the Secrets "right", "copy" and "wrong" for the registry at host.
+func (w *world) addPullSecrets(host string) {
+	for secret, password := range map[string]string{"right": "canary", "copy": "canary", "wrong": "old-canary"} {
 		config := fmt.Appendf(nil, `{"auths": {%q: {"username": "me", "password": %q}}}`, host, password)
 		err := w.client.Tracker().Add(&v1.Secret{ObjectMeta: metav1.ObjectMeta{Name: secret, Namespace: namespace},
 			Type: v1.SecretTypeDockerConfigJson, Data: map[string][]byte{v1.DockerConfigJsonKey: config}})
 		if err != nil {
-			t.Fatal(err)
+			w.t.Fatal(err)
 		}
 	}
+}
+
+func TestAPrivateImageNeedsItsPullSecretAlthoughItIsPresent(t *testing.T) {
+	w := newWorld(t, netns.NS{})
+	host := serveFailingRegistry(t)
+	w.addPullSecrets(host)
+
+	const accessible = "already present on machine and can be accessed"
+	for _, c := range []struct {
+		pod, secret string
+		policy      v1.PullPolicy
+		want        string
+	}{
+		{"owner", "right", v1.PullIfNotPresent, "Successfully pulled"},
+		{"again", "right", v1.PullNever, accessible},
+		{"same-password", "copy", v1.PullIfNotPresent, accessible},
+		{"stranger", "none", v1.PullIfNotPresent, "Failed to pull image"},
+		{"wrong-password", "wrong", v1.PullIfNotPresent, "401 Unauthorized"},
+		{"never-pulls", "none", v1.PullNever, "is not present with pull policy of Never"},
+	} {
+		w.start() // each pod gets a new kubelet, because the records must survive a restart
+		w.create(pod(c.pod, "sleep", func(p *v1.Pod) {
+			p.Spec.Containers[0].Image = host + "/owned"
+			p.Spec.Containers[0].ImagePullPolicy = c.policy
+			p.Spec.ImagePullSecrets = []v1.LocalObjectReference{{Name: c.secret}}
+		}))
+		w.untilEvent(c.pod, c.want)
+		w.delete(c.pod, 0)
+		w.untilGone(c.pod)
+		w.stop()
+	}
+}
+
+func TestAFailedPullNamesItsCause(t *testing.T) {
+	w := newWorld(t, netns.NS{})
+	host := serveFailingRegistry(t)
+	w.addPullSecrets(host)
 	w.start()
 	for podName, c := range map[string]struct{ host, secret, want string }{
 		"limited":  {host, "right", host + " answers 429 Too Many Requests: toomanyrequests: no pulls left"},
