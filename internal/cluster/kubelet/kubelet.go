@@ -161,7 +161,7 @@ func newWorkerDeps(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, r
 
 	images := newImagePuller(cfg.Client, cfg.Images, recorder, cfg.Log)
 	images.registries = cfg.Registries
-	images.records = pullRecords{dir: cfg.PullRecordsDir}
+	images.records = pullRecords{dir: cfg.PullRecordsDir, images: cfg.Images}
 
 	upstreamDNS := dns.NewConfigurer(recorder, recorder.node, toNetIPs(cfg.Addresses), toNetIPs(cfg.ClusterDNS),
 		cfg.ClusterDomain, cfg.HostResolvConf)

@@ -142,7 +142,7 @@ type wantedImage struct {
 
 // isPrivate reports whether a pod must pull an image that is present, to prove that it has access to it.
 func (p *imagePuller) isPrivate(ctx context.Context, pod *v1.Pod, image wantedImage, id string) (bool, error) {
-	granted, isOpen := p.records.lookup(image.repository, id)
+	granted, isOpen := p.records.lookup(image.name, id)
 	if isOpen {
 		return false, nil
 	}
@@ -153,11 +153,11 @@ func (p *imagePuller) isPrivate(ctx context.Context, pod *v1.Pod, image wantedIm
 	return !slices.ContainsFunc(logins, hasAccess), err
 }
 
-// pullAndRecord pulls an image with one login, and records who may use it. An anonymous pull needs a record only to open
-// a private image.
+// pullAndRecord pulls an image with one login, and records who may use it. An anonymous pull needs a record only to
+// open a private image.
 func (p *imagePuller) pullAndRecord(
-	ctx context.Context, image wantedImage, login pullLogin, sandbox *cri.PodSandboxConfig,
-) (id string, err error) {
+	ctx context.Context, pod *v1.Pod, image wantedImage, login pullLogin, sandbox *cri.PodSandboxConfig,
+) (string, error) {
 	var auth *cri.AuthConfig
 	if login.Source != nil {
 		auth = &cri.AuthConfig{
@@ -176,14 +176,7 @@ func (p *imagePuller) pullAndRecord(
 	if auth == nil && !image.isPrivate {
 		return pull()
 	}
-
-	if id, err = p.records.record(image.repository, login, pull); err != nil {
-		return "", err
-	}
-	if err := p.records.prune(ctx, p.images); err != nil {
-		p.log.Warn("cannot delete the pull records of removed images", "error", err)
-	}
-	return id, nil
+	return p.records.record(ctx, image.name, pod.UID, login, pull)
 }
 
 // pullImage pulls an image unless its back-off is still running, and returns the image ID. It tries each matching pull
@@ -214,7 +207,7 @@ func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Containe
 	start := time.Now()
 	var ref string
 	for _, login := range logins {
-		ref, err = p.pullAndRecord(ctx, image, login, sandbox)
+		ref, err = p.pullAndRecord(ctx, pod, image, login, sandbox)
 		if err == nil {
 			break
 		}

@@ -3,6 +3,7 @@
 package kubelet
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -13,7 +14,9 @@ import (
 	"slices"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/types"
 	internalapi "k8s.io/cri-api/pkg/apis"
+	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/kubernetes/pkg/credentialprovider"
 )
 
@@ -25,9 +28,12 @@ type pullLogin = credentialprovider.TrackedAuthConfig
 //
 // All files in dir are empty, so kubelets and processes can share them without a lock:
 //
-//	pulled/IMAGE/GRANT     GRANT gives access to IMAGE; an image without a directory is open to all pods
-//	pulling/REPOSITORY.*   a pull with a login is running, or a crash has cut it off
-type pullRecords struct{ dir string }
+//	pulled/ID/GRANT    GRANT gives access to an image; one without a directory is open to all pods
+//	pulling/NAME.POD   a pod is pulling an image with a login, or will repeat a pull that a crash has cut off
+type pullRecords struct {
+	dir    string
+	images internalapi.ImageManagerService
+}
 
 // recordName turns any text into a file name.
 func recordName(parts ...string) string {
@@ -46,11 +52,15 @@ func grants(login pullLogin) []string {
 	return []string{recordName(login.AuthConfigHash), recordName(secret.Namespace, secret.Name, secret.UID)}
 }
 
+func (r pullRecords) grantsDir(imageID string) string {
+	return filepath.Join(r.dir, "pulled", recordName(imageID))
+}
+
 // lookup returns the grants that give access to a present image. isOpen is true if it needs none.
-func (r pullRecords) lookup(repository, imageID string) (granted []string, isOpen bool) {
+func (r pullRecords) lookup(name, imageID string) (granted []string, isOpen bool) {
 	// Look for running pulls first, because each one ends only after it has been recorded.
-	pulling, _ := fs.Glob(os.DirFS(r.dir), "pulling/"+recordName(repository)+".*") // the pattern is valid
-	entries, err := os.ReadDir(filepath.Join(r.dir, "pulled", recordName(imageID)))
+	pulling, _ := fs.Glob(os.DirFS(r.dir), "pulling/"+recordName(name)+".*") // the pattern is valid
+	entries, err := os.ReadDir(r.grantsDir(imageID))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, len(pulling) == 0
 	}
@@ -61,59 +71,72 @@ func (r pullRecords) lookup(repository, imageID string) (granted []string, isOpe
 	return granted, slices.Contains(granted, anonymousGrant)
 }
 
-// record runs pull, and gives login access to the image whose ID it returns.
-func (r pullRecords) record(repository string, login pullLogin, pull func() (string, error)) (string, error) {
-	dir := filepath.Join(r.dir, "pulling")
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return "", err
-	}
-	marker, err := os.CreateTemp(dir, recordName(repository)+".*")
+// record runs pull, which returns the ID of the named image, and gives login access to it. An image that was open to
+// all pods before, such as a loaded one, stays open.
+func (r pullRecords) record(
+	ctx context.Context, name string, pod types.UID, login pullLogin, pull func() (string, error),
+) (string, error) {
+	present, err := r.prune(ctx)
 	if err != nil {
 		return "", err
 	}
-	marker.Close()
+	wasOpen := map[string]bool{}
+	for _, id := range present {
+		_, wasOpen[id] = r.lookup(name, id)
+	}
 
-	imageID, err := pull()
-	if err != nil {
-		os.Remove(marker.Name()) // if this fails, other pods only have to pull once more
+	// The marker stays after any error in recording, and keeps the image closed.
+	marker := filepath.Join(r.dir, "pulling", recordName(name)+"."+string(pod))
+	if err := createEmptyFiles(filepath.Dir(marker), filepath.Base(marker)); err != nil {
 		return "", err
 	}
-	if err := r.grant(imageID, login); err != nil {
-		return "", err // the marker stays, and keeps the image closed
-	}
-	return imageID, os.Remove(marker.Name())
-}
 
-func (r pullRecords) grant(imageID string, login pullLogin) error {
-	dir := filepath.Join(r.dir, "pulled", recordName(imageID))
-	err := os.MkdirAll(dir, 0o700)
-	for _, grant := range grants(login) {
-		err = errors.Join(err, os.WriteFile(filepath.Join(dir, grant), nil, 0o600))
-	}
-	return err
-}
-
-// prune deletes the records of images that the runtime no longer has.
-func (r pullRecords) prune(ctx context.Context, runtime internalapi.ImageManagerService) error {
-	// Read the records first, so that the list covers the images of all of them.
-	dir := filepath.Join(r.dir, "pulled")
-	records, err := os.ReadDir(dir)
-	if err != nil {
-		return err
-	}
-	images, err := runtime.ListImages(ctx, nil)
-	if err != nil {
-		return err
+	id, pullErr := pull()
+	granted := grants(login)
+	if pullErr != nil { // a canceled pull may have stored the image
+		status, err := r.images.ImageStatus(context.WithoutCancel(ctx), &cri.ImageSpec{Image: name}, false)
+		if err != nil {
+			return "", pullErr
+		}
+		id = status.GetImage().GetId()
+		granted = nil
 	}
 
-	isPresent := map[string]bool{}
-	for _, image := range images {
-		isPresent[recordName(image.Id)] = true
-	}
-	for _, record := range records {
-		if !isPresent[record.Name()] {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, record.Name())))
+	if id != "" && !wasOpen[id] {
+		if err := createEmptyFiles(r.grantsDir(id), granted...); err != nil {
+			return "", err
 		}
 	}
+	return id, cmp.Or(pullErr, os.Remove(marker))
+}
+
+// createEmptyFiles creates dir, and the named files in it.
+func createEmptyFiles(dir string, names ...string) error {
+	err := os.MkdirAll(dir, 0o700)
+	for _, name := range names {
+		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
+	}
 	return err
+}
+
+// prune deletes the records of images that the runtime no longer has, and returns the IDs of those that it has.
+func (r pullRecords) prune(ctx context.Context) (present []string, _ error) {
+	// List the records first, so that the list of images covers all of them.
+	records, _ := fs.Glob(os.DirFS(r.dir), "pulled/*") // the pattern is valid
+	images, err := r.images.ListImages(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+
+	isUsed := map[string]bool{}
+	for _, image := range images {
+		present = append(present, image.Id)
+		isUsed[r.grantsDir(image.Id)] = true
+	}
+	for _, record := range records {
+		if dir := filepath.Join(r.dir, record); !isUsed[dir] {
+			err = errors.Join(err, os.RemoveAll(dir))
+		}
+	}
+	return present, err
 }

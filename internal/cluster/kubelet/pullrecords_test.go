@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/kubernetes/pkg/credentialprovider"
 
 	"minato/internal/cluster/kubelet/fakecri"
@@ -17,32 +18,76 @@ func loginFrom(secretUID, passwordHash string) pullLogin {
 	return pullLogin{AuthConfigHash: passwordHash, Source: &credentialprovider.CredentialSource{Secret: secret}}
 }
 
-func TestAnImageIsClosedFromTheStartOfAPullWithALogin(t *testing.T) {
-	records := pullRecords{dir: t.TempDir()}
-	expectOpen := func(when string, want bool) {
-		t.Helper()
-		if _, got := records.lookup("shop/api", "id"); got != want {
-			t.Errorf("%s, the image is open: %t", when, got)
-		}
-	}
-	pull := func(login pullLogin, result error) {
-		t.Helper()
-		_, err := records.record("shop/api", login, func() (string, error) {
-			expectOpen("during a pull", false)
-			return "id", result
-		})
-		if !errors.Is(err, result) {
-			t.Fatalf("got %v, want %v", err, result)
-		}
+// pullHistory pulls one image, whose name is also its ID.
+type pullHistory struct {
+	pullRecords
+	t *testing.T
+}
+
+const recordedImage = "shop/api:1"
+
+func newPullHistory(t *testing.T) pullHistory {
+	return pullHistory{pullRecords{dir: t.TempDir(), images: fakecri.NewImages(recordedImage)}, t}
+}
+
+func (h pullHistory) store() (string, error) {
+	return h.images.PullImage(h.t.Context(), &cri.ImageSpec{Image: recordedImage}, nil, nil)
+}
+
+func (h pullHistory) pull(login pullLogin, pull func() (string, error)) {
+	h.record(h.t.Context(), recordedImage, "pod", login, pull)
+}
+
+func (h pullHistory) isOpen() bool {
+	_, isOpen := h.lookup(recordedImage, recordedImage)
+	return isOpen
+}
+
+func TestOnlyAPullWithALoginThatBringsAnImageClosesIt(t *testing.T) {
+	owner := loginFrom("a", "first")
+	fail := func() (string, error) { return "", errors.New("unauthorized") }
+	crash := func(h pullHistory) {
+		defer func() { recover() }()
+		h.pull(owner, func() (string, error) { h.store(); panic("killed") })
 	}
 
-	expectOpen("without a record", true)
-	pull(loginFrom("a", "wrong"), errors.New("unauthorized"))
-	expectOpen("after a failed pull", true)
+	for name, c := range map[string]struct {
+		history  func(pullHistory)
+		wantOpen bool
+	}{
+		"loaded":                     {func(h pullHistory) { h.store() }, true},
+		"loaded, then pulled":        {func(h pullHistory) { h.store(); h.pull(owner, h.store) }, true},
+		"loaded after a failure":     {func(h pullHistory) { h.pull(owner, fail); h.store() }, true},
+		"pulled":                     {func(h pullHistory) { h.pull(owner, h.store) }, false},
+		"pulled twice":               {func(h pullHistory) { h.pull(owner, h.store); h.pull(owner, h.store) }, false},
+		"also pulled anonymously":    {func(h pullHistory) { h.pull(owner, h.store); h.pull(pullLogin{}, h.store) }, true},
+		"refused to a stranger":      {func(h pullHistory) { h.pull(owner, h.store); h.pull(pullLogin{}, fail) }, false},
+		"cut off by a crash":         {crash, false},
+		"repeated after a crash":     {func(h pullHistory) { crash(h); h.pull(owner, h.store) }, false},
+		"failed again after a crash": {func(h pullHistory) { crash(h); h.pull(owner, fail) }, false},
+		"canceled after it was stored": {func(h pullHistory) {
+			h.pull(owner, func() (string, error) { h.store(); return fail() })
+		}, false},
+		"removed": {func(h pullHistory) {
+			h.pull(owner, h.store)
+			h.images = fakecri.NewImages()
+			h.prune(t.Context())
+		}, true},
+	} {
+		h := newPullHistory(t)
+		c.history(h)
+		if got := h.isOpen(); got != c.wantOpen {
+			t.Errorf("%s: the image is open: %t", name, got)
+		}
+	}
+}
 
-	pull(loginFrom("a", "first"), nil)
-	expectOpen("after a pull with a login", false)
-	granted, _ := records.lookup("shop/api", "id")
+func TestAGrantCoversTheSecretAndThePassword(t *testing.T) {
+	h := newPullHistory(t)
+	h.pull(loginFrom("a", "first"), h.store)
+	granted, _ := h.lookup(recordedImage, recordedImage)
+	isGranted := func(grant string) bool { return slices.Contains(granted, grant) }
+
 	for name, c := range map[string]struct {
 		login pullLogin
 		want  bool
@@ -51,18 +96,8 @@ func TestAnImageIsClosedFromTheStartOfAPullWithALogin(t *testing.T) {
 		"a copy of the Secret":              {loginFrom("b", "first"), true},
 		"another Secret with the same name": {loginFrom("b", "second"), false},
 	} {
-		isGranted := func(grant string) bool { return slices.Contains(granted, grant) }
 		if got := slices.ContainsFunc(grants(c.login), isGranted); got != c.want {
 			t.Errorf("%s has access: %t", name, got)
 		}
 	}
-
-	if err := records.prune(t.Context(), fakecri.NewImages()); err != nil {
-		t.Fatal(err)
-	}
-	expectOpen("after the image was removed", true)
-
-	pull(loginFrom("a", "first"), nil)
-	pull(pullLogin{}, nil)
-	expectOpen("after an anonymous pull", true)
 }
