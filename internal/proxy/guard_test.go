@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 )
 
@@ -159,11 +160,13 @@ func TestEachRuleAsksItsOwnQuestionAndKeepsItsOwnAnswer(t *testing.T) {
 	}
 }
 
-// echoingQuery starts an auth server that admits everybody, and returns its query's parameters as headers.
+// echoingQuery starts an auth server that admits everybody, and returns its query's parameters as headers. It
+// replaces COUNT with a new number each time.
 func echoingQuery(t *testing.T) string {
+	var count atomic.Int32
 	return backend(t, func(w http.ResponseWriter, r *http.Request) {
 		for name, values := range r.URL.Query() {
-			w.Header().Set(name, values[0])
+			w.Header().Set(name, strings.ReplaceAll(values[0], "COUNT", fmt.Sprint(count.Add(1))))
 		}
 	})
 }
@@ -189,6 +192,10 @@ func TestTheBackendGetsTheHeadersOfEveryLoginOrNoRequest(t *testing.T) {
 			"[ada] ["},
 		"a token beside a password": {[]string{"auth-type: basic", "auth-secret: users"},
 			login("Authorization=token", "auth-response-headers: 'Authorization,X-User'"), "[] [token]"},
+		"the same login with a limit": {login("X-User=COUNT", listsUser),
+			append(login("X-User=COUNT", listsUser), "limit-rps: '100'"), "[1] ["},
+		"a login that the client may skip": {login("X-User=ada", listsUser),
+			append(login("a=b", listsUser), "satisfy: any", "allowlist-source-range: 0.0.0.0/0"), "[ada] ["},
 		"two logins that agree":    {login("X-User=ada", listsUser), login("X-Name=ada", snippetUser), "[ada] ["},
 		"two logins that disagree": {login("X-User=root", listsUser), login("X-User=guest", listsUser), "400 "},
 		"one login without a user": {login("X-User=root", listsUser), login("a=b", listsUser), "400 "},

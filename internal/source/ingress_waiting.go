@@ -49,11 +49,15 @@ func differsOnlyInReferences(a, b *model.Ingress) bool {
 		return false
 	}
 
+	hasClassPrefix := func(key string) bool {
+		domain, _, _ := strings.Cut(key, "/")
+		return a.TakenOverConfig != nil && a.TakenOverConfig.Flags.AnnotationsPrefix == domain+"/"
+	}
 	withoutNames := func(annotations map[string]string) map[string]string {
 		masked := maps.Clone(annotations)
 		for key, value := range masked {
 			switch {
-			case !ingress.IsForController(key, value): // such as a deployment tool's checksum
+			case !ingress.IsForController(key, value) && !hasClassPrefix(key): // such as a deployment tool's checksum
 				delete(masked, key)
 			case value != "" && ingress.MatchesAny(referenceAnnotations, key[strings.LastIndexByte(key, '/')+1:]):
 				masked[key] = "name"

@@ -13,7 +13,7 @@ import (
 // size of all rules applies.
 func (x *exchange) adoptGuards(guards []*table.Rule) {
 	for _, rule := range guards {
-		x.guards = append(x.guards, guard{rule: rule})
+		x.guards = append(x.guards, guard{rule: rule, policy: x.remainingChecks(rule)})
 
 		limit := rule.Policy.MaxBody
 		if limit > 0 && (x.policy.MaxBody == 0 || limit < x.policy.MaxBody) {
@@ -24,9 +24,23 @@ func (x *exchange) adoptGuards(guards []*table.Rule) {
 	}
 }
 
+// remainingChecks returns the policy of a guard, without its access control if an earlier rule has all of that. An auth
+// server that is asked twice could return two different tokens.
+func (x *exchange) remainingChecks(rule *table.Rule) *model.RoutePolicy {
+	hasSameChecks := func(g guard) bool { return g.rule.AtLeastAsStrict(rule) }
+	if rule.Policy.Access == nil || !(x.rule.AtLeastAsStrict(rule) || slices.ContainsFunc(x.guards, hasSameChecks)) {
+		return rule.Policy
+	}
+
+	policy := *rule.Policy
+	policy.Access = nil
+	return &policy
+}
+
 // guard is a rule whose checks the request must pass, with the response of its auth server.
 type guard struct {
 	rule               *table.Rule
+	policy             *model.RoutePolicy
 	authResponseHeader message.Header // nil unless that server was asked
 }
 
@@ -40,7 +54,7 @@ func (x *exchange) checkGuards(check func(*exchange) bool) (answered bool) {
 	rule, policy, authResponseHeader := x.rule, x.policy, x.authResponseHeader
 	for i := 0; i < len(x.guards) && !answered; i++ {
 		g := &x.guards[i]
-		x.rule, x.policy, x.authResponseHeader = g.rule, g.rule.Policy, g.authResponseHeader
+		x.rule, x.policy, x.authResponseHeader = g.rule, g.policy, g.authResponseHeader
 		answered = check(x)
 		g.authResponseHeader = x.authResponseHeader
 	}
@@ -55,26 +69,37 @@ func asksForPassword(x *exchange) bool { return x.policy.Access != nil && x.poli
 // instead of the client's. If the servers disagree about a header, the request is rejected, because the backend would
 // take one server's user for the other's.
 func (x *exchange) applyGuardLogins() (answered bool) {
-	var merged message.Header
-	x.checkAllRules(func(x *exchange) bool {
-		x.applyLogin(&merged)
-		return false
-	})
-
-	disagrees := func(x *exchange) bool {
-		own := merged.Clone()
-		x.applyLogin(&own)
-		return slices.ContainsFunc(slices.Concat(merged, own), func(f message.Field) bool {
-			return !f.Is("Set-Cookie") && own.Join(f.Name) != merged.Join(f.Name)
-		})
-	}
-	if x.checkAllRules(disagrees) {
+	if x.errorPageStatus == 0 && x.loginsDisagree() { // an error page follows a login that has failed, too
 		return x.reject(model.CauseBadRequest, http.StatusBadRequest, "The path is ambiguous.")
 	}
 
 	return x.checkGuards(func(x *exchange) bool {
 		x.applyLogin(&x.out.Header)
 		return false
+	})
+}
+
+// loginsDisagree reports whether one rule's login would change or remove a header that another has set.
+func (x *exchange) loginsDisagree() bool {
+	applyAnswer := func(h *message.Header) {
+		isExempt := x.policy.Access != nil && x.policy.Access.SatisfyAny && x.authResponseHeader == nil
+		if !isExempt {
+			x.applyLogin(h)
+		}
+	}
+
+	var merged message.Header
+	x.checkAllRules(func(*exchange) bool {
+		applyAnswer(&merged)
+		return false
+	})
+
+	return x.checkAllRules(func(*exchange) bool {
+		own := merged.Clone()
+		applyAnswer(&own)
+		return slices.ContainsFunc(slices.Concat(merged, own), func(f message.Field) bool {
+			return !f.Is("Set-Cookie") && own.Join(f.Name) != merged.Join(f.Name)
+		})
 	})
 }
 

@@ -31,7 +31,7 @@ func (x *exchange) removeForgedIdentity(filter *model.AuthFilter) {
 	isForged := func(field message.Field) bool {
 		isUnlisted := func(f *model.AuthFilter) bool { return !slices.ContainsFunc(f.Headers, field.Is) }
 		isUnlistedByGuard := func(g guard) bool {
-			access := g.rule.Policy.Access
+			access := g.policy.Access
 			return access != nil && g.rule.AuthPool != nil && isUnlisted(access.External.Filter)
 		}
 		return isIdentityHeader(field) && (isUnlisted(filter) || slices.ContainsFunc(x.guards, isUnlistedByGuard))

@@ -84,8 +84,8 @@ func (b *backendResolver) protectedPolicy(rule *model.RouteRule) (*model.RoutePo
 	return &policy, nil
 }
 
-// resolvePasswords sets the passwords of access, which comes from configMap. With AnalyzeAllGateways, an unusable Secret
-// is no problem, and nobody can log in.
+// resolvePasswords sets the passwords of access, which comes from configMap. With AnalyzeAllGateways, an unusable
+// Secret is no problem, and nobody can log in.
 func (b *backendResolver) resolvePasswords(
 	access *model.AccessControl, configMap model.ObjectRef, rule *model.RouteRule,
 ) *problem {

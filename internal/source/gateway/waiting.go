@@ -22,8 +22,8 @@ func (j *resolveJob) dependOnWatched(ref model.ObjectRef) (isUnread bool) {
 	return isUnread
 }
 
-// lastProtection returns the settings that a ConfigMap has so far given a rule of the route. ok is false if the rule was
-// closed, or if it has changed in any other way: the last settings were not meant for new hosts or backends.
+// lastProtection returns the settings that a ConfigMap has so far given a rule of the route. ok is false if the rule
+// was closed, or if it has changed in any other way: the last settings were not meant for new hosts or backends.
 func (b *backendResolver) lastProtection(rule *model.RouteRule) (last nginx.Protection, ok bool) {
 	old := b.snapshot.Route(b.Ref)
 	if old == nil || old.UID != b.UID || !old.IsServed() {
