@@ -144,6 +144,20 @@ type IngressClass struct {
 	Default    bool   // Ingresses without a class belong to this one
 }
 
+const (
+	// IngressController is spec.controller of minato's IngressClasses.
+	IngressController = "minato.io/ingress"
+	// DefaultIngressClass is the name of minato's IngressClass, unless the administrator chooses another one.
+	DefaultIngressClass = "minato"
+)
+
+// IsMinatoClass reports whether minato is the controller of a class. It accepts minato's default class name even
+// without an IngressClass, because manifests rarely include one.
+func IsMinatoClass(classes map[string]IngressClass, name string) bool {
+	controller := classes[name].Controller
+	return controller == IngressController || (controller == "" && name == DefaultIngressClass)
+}
+
 // ServerSettings holds the annotations of an Ingress that also affect other Ingresses with the same hosts.
 type ServerSettings struct {
 	RequiresClientCertificate bool     // clients must present a certificate

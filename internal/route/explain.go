@@ -20,6 +20,7 @@ type Explanation struct {
 	Pool              *Pool           // nil if there is no Rule, or if it does not forward requests
 	TLS               *table.TLSEntry // the TLS entry for the request's host; if nil, the default certificate is used
 	RedirectsToHTTPS  bool            // the request is answered with a redirect to HTTPS
+	NeedsHTTPS        bool            // the request is refused, because its host requires a client certificate
 	DirectResponse    bool            // the proxy itself answers, other than with the redirect to HTTPS
 	AmbiguousPath     bool            // the path is rejected with a 400
 	NotFound          bool            // the host has rules, but none for the path
@@ -119,6 +120,7 @@ func (p *Plan) explainResult(
 		if e.Rule != nil {
 			e.EffectiveRule = p.EffectiveRule(e.Rule)
 		}
+		e.NeedsHTTPS = true
 		e.Outcome = fmt.Sprintf("answers with error 403: host %s needs a client certificate, and so HTTPS", req.host)
 		e.Advice = []string{"use HTTPS; to redirect clients, add the host to spec.tls, and do not turn ssl-redirect off"}
 		return

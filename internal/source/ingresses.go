@@ -301,7 +301,7 @@ func (r AdminRestrictions) servesClass(class string) bool {
 }
 
 // DefaultIngressClass is the name of minato's IngressClass, unless the administrator chooses another one.
-const DefaultIngressClass = "minato"
+const DefaultIngressClass = model.DefaultIngressClass
 
 // unservedFindings returns a warning for an Ingress that no controller serves. It returns nil if the Ingress belongs to
 // another controller. class is nil if the IngressClass does not exist.

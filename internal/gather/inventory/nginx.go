@@ -43,13 +43,6 @@ func (c *collector) setIngresses(b *source.Batch) {
 	b.Ingresses.Replace(ingresses)
 }
 
-// isMinatoClass reports whether minato is the controller of a class. It accepts minato's default class name even
-// without an IngressClass, because manifests rarely include one.
-func (c *collector) isMinatoClass(class string) bool {
-	controller := c.IngressClasses[class].Controller
-	return controller == ingress.ControllerName || (controller == "" && class == source.DefaultIngressClass)
-}
-
 // adjustIngressProtection returns a snapshot in which the Ingresses of other controllers do not fail closed, because
 // those controllers may support access protection that minato does not. It also clears TakenOver on minato's own
 // Ingresses.
@@ -58,7 +51,7 @@ func (c *collector) adjustIngressProtection(s *model.Snapshot) *model.Snapshot {
 		for i := range s.Ingresses() {
 			changed := *i
 			switch {
-			case c.isMinatoClass(i.Class):
+			case model.IsMinatoClass(c.IngressClasses, i.Class):
 				changed.TakenOver = false
 				e.SetIngress(&changed)
 			case i.Protection().IsRequested():

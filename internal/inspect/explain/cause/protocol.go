@@ -192,7 +192,7 @@ func (in Ingresses) BackendHop(i *model.Ingress, u model.Upstream) explain.Hop {
 
 // IsServedByMinato reports whether minato is known to be the controller of an Ingress.
 func (in Ingresses) IsServedByMinato(i *model.Ingress) bool {
-	return !in.APIOnly || strings.Contains(in.IngressClasses[i.Class].Controller, "minato")
+	return !in.APIOnly || model.IsMinatoClass(in.IngressClasses, i.Class)
 }
 
 // IsNginxCompatible reports whether the controller of an Ingress interprets it as ingress-nginx does. likely is also

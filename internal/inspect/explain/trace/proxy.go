@@ -77,14 +77,16 @@ func (t *trace) followRequest() {
 		return
 	}
 
-	if t.APIOnly && service != nil && service.Type == model.TypeExternalName {
+	forwards := match.Pool != nil && !match.RedirectsToHTTPS
+	if t.APIOnly && forwards && service != nil && service.Type == model.TypeExternalName {
 		r.Deliver("the Ingress controller passes the request on to %s, if it follows ExternalName Services",
 			service.ExternalName)
 		r.Uncheckedf("whether %s answers, also with the header Host: %s", service.ExternalName, host)
+		t.checkRequestAccess(match)
 		return
 	}
 
-	if match.Pool != nil && !match.RedirectsToHTTPS {
+	if forwards {
 		if service != nil {
 			endpoints = t.ServiceEndpoints(service, r)
 		}
@@ -154,11 +156,18 @@ func (t *trace) setRequestVerdict(
 	}
 
 	t.checkIngressPathsMeantAsPatterns(plan, match)
-	if match.Rule != nil && !match.RedirectsToHTTPS && !match.DirectResponse && !match.Rule.Passthrough {
-		t.checkAccess(match.Rule)
-		if ing := t.Snapshot.Ingress(match.Rule.Source.ObjectName); ing != nil {
-			t.checkGuards(match.Guards, t.Ingresses().IsServedByMinato(ing))
-		}
+	t.checkRequestAccess(match)
+}
+
+// checkRequestAccess applies the access control of a request's rule and its guards, if the request gets that far.
+func (t *trace) checkRequestAccess(match route.Explanation) {
+	if match.Rule == nil || match.RedirectsToHTTPS || match.DirectResponse || match.Rule.Passthrough {
+		return
+	}
+
+	t.checkAccess(match.Rule)
+	if ing := t.Snapshot.Ingress(match.Rule.Source.ObjectName); ing != nil {
+		t.checkGuards(match.Guards, t.Ingresses().IsServedByMinato(ing))
 	}
 }
 
@@ -176,6 +185,10 @@ func (t *trace) diagnoseMissingService(rule *table.Rule) {
 
 // diagnoseRule turns the route plan's advice on a failed request into a finding. service may be nil.
 func (t *trace) diagnoseRule(match route.Explanation, service *model.Service) model.Finding {
+	if match.NeedsHTTPS {
+		return model.Closed.Finding("plain HTTP has no client certificates", match.Advice[0])
+	}
+
 	finding := model.Closed.Finding(match.Advice[0], "correct the Ingress; `minato explain --all` lists its faults")
 	if match.Pool != nil && match.Pool.Problem != nil {
 		finding.Code = match.Pool.Problem.Code
