@@ -105,7 +105,10 @@ func (p *imagePuller) ensureImage(ctx context.Context, pod *v1.Pod, c *v1.Contai
 	if digest == "" && !strings.HasSuffix(name, ":"+tag) {
 		name += ":" + tag
 	}
-	image := wantedImage{name: name, repository: repository}
+	image := wantedImage{name: name, repository: repository, fullName: repository + ":" + tag}
+	if digest != "" {
+		image.fullName = repository + "@" + digest
+	}
 	if c.ImagePullPolicy == v1.PullAlways {
 		return p.pullImage(ctx, pod, c, sandbox, image)
 	}
@@ -137,12 +140,13 @@ func (p *imagePuller) ensureImage(ctx context.Context, pod *v1.Pod, c *v1.Contai
 // wantedImage is the image of a container.
 type wantedImage struct {
 	name, repository string
-	isPrivate        bool // it is present, but was pulled with a secret that the pod lacks
+	fullName         string // the same for all spellings of name
+	isPrivate        bool   // it is present, but was pulled with a secret that the pod lacks
 }
 
 // isPrivate reports whether a pod must pull an image that is present, to prove that it has access to it.
 func (p *imagePuller) isPrivate(ctx context.Context, pod *v1.Pod, image wantedImage, id string) (bool, error) {
-	granted, isOpen := p.records.lookup(image.name, id)
+	granted, isOpen := p.records.lookup(image.fullName, id)
 	if isOpen {
 		return false, nil
 	}
@@ -176,7 +180,7 @@ func (p *imagePuller) pullAndRecord(
 	if auth == nil && !image.isPrivate {
 		return pull()
 	}
-	return p.records.record(ctx, image.name, pod.UID, login, pull)
+	return p.records.record(ctx, image.fullName, pod.UID, login, pull)
 }
 
 // pullImage pulls an image unless its back-off is still running, and returns the image ID. It tries each matching pull

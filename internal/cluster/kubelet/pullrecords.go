@@ -85,6 +85,15 @@ func (r pullRecords) record(
 		_, wasOpen[id] = r.lookup(name, id)
 	}
 
+	// Record that an open image is open, or overlapping pulls would see each other's markers and close it.
+	id, err := r.findImage(ctx, name)
+	if err == nil && wasOpen[id] {
+		err = createEmptyFiles(r.grantsDir(id), anonymousGrant)
+	}
+	if err != nil {
+		return "", err
+	}
+
 	// The marker stays after any error in recording, and keeps the image closed.
 	marker := filepath.Join(r.dir, "pulling", recordName(name)+"."+string(pod))
 	if err := createEmptyFiles(filepath.Dir(marker), filepath.Base(marker)); err != nil {
@@ -94,11 +103,9 @@ func (r pullRecords) record(
 	id, pullErr := pull()
 	granted := grants(login)
 	if pullErr != nil { // a canceled pull may have stored the image
-		status, err := r.images.ImageStatus(context.WithoutCancel(ctx), &cri.ImageSpec{Image: name}, false)
-		if err != nil {
+		if id, err = r.findImage(context.WithoutCancel(ctx), name); err != nil {
 			return "", pullErr
 		}
-		id = status.GetImage().GetId()
 		granted = nil
 	}
 
@@ -108,6 +115,12 @@ func (r pullRecords) record(
 		}
 	}
 	return id, cmp.Or(pullErr, os.Remove(marker))
+}
+
+// findImage returns the ID of an image, or "" if it is not present.
+func (r pullRecords) findImage(ctx context.Context, name string) (string, error) {
+	status, err := r.images.ImageStatus(ctx, &cri.ImageSpec{Image: name}, false)
+	return status.GetImage().GetId(), err
 }
 
 // createEmptyFiles creates dir, and the named files in it.

@@ -65,6 +65,13 @@ func TestOnlyAPullWithALoginThatBringsAnImageClosesIt(t *testing.T) {
 		"cut off by a crash":         {crash, false},
 		"repeated after a crash":     {func(h pullHistory) { crash(h); h.pull(owner, h.store) }, false},
 		"failed again after a crash": {func(h pullHistory) { crash(h); h.pull(owner, fail) }, false},
+		"loaded, then two pulls fail at once": {func(h pullHistory) {
+			h.store()
+			h.pull(owner, func() (string, error) {
+				h.record(t.Context(), recordedImage, "other pod", owner, fail)
+				return fail()
+			})
+		}, true},
 		"canceled after it was stored": {func(h pullHistory) {
 			h.pull(owner, func() (string, error) { h.store(); return fail() })
 		}, false},
