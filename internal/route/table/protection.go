@@ -78,10 +78,15 @@ func externalAuthAtLeastAsStrict(a, b *model.ExternalAuth) bool {
 	return true
 }
 
-// usesAuthServerLike compares the parts of a login that are outside a rule's access control: the pool, the headers of a
-// filter that comes first, and the headers that a snippet takes from the answer. other must have access control.
+// usesAuthServerLike compares the parts of a login that are outside a rule's access control: the pool, the values of
+// variables, the headers of a filter that comes first, and the headers that a snippet takes from the answer. other must
+// have access control.
 func (r *Rule) usesAuthServerLike(other *Rule) bool {
 	auth := other.Policy.Access.External
+	if auth != nil && r.expandsDifferently(other, auth) {
+		return false
+	}
+
 	afterHeaderFilter := auth != nil && auth.Filter != nil && auth.Filter.AfterHeaderFilter
 	sameHeaders := !afterHeaderFilter || reflect.DeepEqual(r.Policy.RequestHeaders, other.Policy.RequestHeaders)
 
@@ -90,6 +95,24 @@ func (r *Rule) usesAuthServerLike(other *Rule) bool {
 		return wanted.Value.UsesAuthResponse() && !slices.ContainsFunc(r.Policy.RequestHeaders, isSame)
 	}
 	return sameHeaders && r.SameAuthPool(other) && !slices.ContainsFunc(other.Policy.RequestHeaders, isMissingIdentity)
+}
+
+// expandsDifferently reports whether two rules would ask an auth server different questions, because its request has a
+// variable such as $ingress_name or $1.
+func (r *Rule) expandsDifferently(other *Rule, auth *model.ExternalAuth) bool {
+	parts := slices.Concat(auth.Path, auth.RequestRedirect)
+	for _, header := range auth.RequestHeaders {
+		parts = append(parts, header.Value...)
+	}
+
+	return slices.ContainsFunc(parts, func(part model.TemplatePart) bool {
+		if isCaptureGroup := len(part.Variable) == 1; isCaptureGroup {
+			return r.OriginalPath != other.OriginalPath
+		}
+		a, _ := r.Variable(part.Variable)
+		b, _ := other.Variable(part.Variable)
+		return a != b
+	})
 }
 
 // SameAuthPool reports whether two rules have the same AuthPool, or none.
