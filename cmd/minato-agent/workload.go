@@ -15,7 +15,6 @@ import (
 	"minato/internal/model"
 	"minato/internal/run/agent"
 	"minato/internal/run/workload"
-	"minato/internal/source"
 	"minato/internal/statuswriter/agentsecret"
 	"minato/internal/sys/version"
 )
@@ -30,7 +29,7 @@ func addWorkloadFlags(fs *flag.FlagSet, w *agent.WorkloadConfig) {
 		return nil
 	})
 
-	fs.StringVar(&w.IngressClass, "ingress-class", source.DefaultIngressClass,
+	fs.StringVar(&w.IngressClass, "ingress-class", model.DefaultIngressClass,
 		"`name` of the IngressClass that --workload=ingress serves")
 	fs.Func("ingress-service", "Service in front of the pods of --workload=ingress, as `NAMESPACE/NAME`; default: "+
 		"minato-ingress, or minato-ingress-CLASS for other classes than minato, in the namespace of the pod",
@@ -152,7 +151,7 @@ func newPodConfig(cfg agent.Config) (workload.Config, error) {
 	if ingress.Service == (model.ServiceName{}) {
 		ingress.Service = model.IngressService
 		ingress.Service.Namespace = cmp.Or(os.Getenv("POD_NAMESPACE"), ingress.Service.Namespace)
-		if ingress.Class != source.DefaultIngressClass {
+		if ingress.Class != model.DefaultIngressClass {
 			ingress.Service.Name += "-" + ingress.Class
 		}
 	}

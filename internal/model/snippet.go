@@ -341,9 +341,9 @@ func (m *VariableMap) matchRange(source string) (Template, bool) {
 // variables from lookup.
 func (p MapPattern) expandResult(e *Expander, groups []string, lookup func(variable string) string) string {
 	return e.Expand(p.Result, func(name string) string {
-		// A one-character name is one of $0 to $9. Any other name may be a named capture group.
+		// A name other than $0 to $9 may be a named capture group.
 		index := p.Pattern.SubexpIndex(strings.TrimPrefix(name, SetVariablePrefix))
-		if len(name) == 1 {
+		if IsCaptureGroup(name) {
 			index = int(name[0] - '0')
 		}
 		if index < 0 {

@@ -27,6 +27,9 @@ func (t Template) UsesAuthResponse() bool {
 	return slices.ContainsFunc(t, func(p TemplatePart) bool { return IsAuthResponseVariable(p.Variable) })
 }
 
+// IsCaptureGroup reports whether a variable is one of $0 to $9. No other name has only one character.
+func IsCaptureGroup(name string) bool { return len(name) == 1 }
+
 // IsAuthResponseVariable reports whether a variable stands for a header or a cookie of the auth server's response.
 func IsAuthResponseVariable(name string) bool {
 	return strings.HasPrefix(name, "upstream_http_") || strings.HasPrefix(name, "upstream_cookie_")

@@ -31,6 +31,9 @@ type Explanation struct {
 	UnservedIngresses model.Findings // Ingresses that name the host but are not served; also listed in Advice
 }
 
+// Forwards reports whether the request is meant for a backend, even if none is ready.
+func (e Explanation) Forwards() bool { return e.Pool != nil && !e.RedirectsToHTTPS }
+
 // Explain traces a request with the same lookups that the proxy uses. path is escaped, as clients send it.
 func (p *Plan) Explain(host, path string, https bool) Explanation {
 	host = table.NormalizeHost(host)
@@ -319,7 +322,7 @@ func (e Explanation) String() string {
 	for _, rule := range e.OtherRules {
 		fmt.Fprintf(&b, "  not %s\n", rule)
 	}
-	if e.Pool != nil && !e.RedirectsToHTTPS {
+	if e.Forwards() {
 		e.Pool.writeText(&b)
 	}
 	for _, advice := range e.Advice {

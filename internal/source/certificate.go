@@ -10,7 +10,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"minato/internal/model"
-	"minato/internal/source/ingress"
 )
 
 // SecretObject is a converted Secret. It holds either a certificate or, in Problem, the reason why there is none.
@@ -130,7 +129,7 @@ type IngressClassObject struct {
 func ConvertIngressClass(class *networkingv1.IngressClass) *IngressClassObject {
 	return &IngressClassObject{
 		Name:             class.Name,
-		Served:           class.Spec.Controller == ingress.ControllerName,
+		Served:           class.Spec.Controller == model.IngressController,
 		parameters:       ClassParametersRef(class),
 		controller:       class.Spec.Controller,
 		releaseNamespace: class.Annotations[helmNamespaceAnnotation],

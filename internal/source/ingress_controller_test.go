@@ -174,7 +174,7 @@ func TestWhichConfigMapCounts(t *testing.T) {
 		"two that fit": {takeover{class: "x", maps: maps{standard, controllerMap("ingress-nginx/b", "", other)}},
 			"closed /b"},
 		"other controller": {takeover{class: "t", object: helmClass("t", "traefik.io/c", "", ""), maps: maps{standard}}, ""},
-		"minato's class": {takeover{object: helmClass("nginx", ingress.ControllerName, "", ""),
+		"minato's class": {takeover{object: helmClass("nginx", model.IngressController, "", ""),
 			maps: maps{standard}}, ""},
 		"named":          {takeover{flag: "nginx=a/b", maps: maps{controllerMap("a/b", "", office), tenants}}, protects},
 		"named, missing": {takeover{flag: "a/b", maps: maps{standard}}, "closed there is no ConfigMap a/b"},
@@ -221,7 +221,7 @@ func TestTheFieldChoosesTheControllerIfTheAnnotationNamesAnotherClass(t *testing
 	for _, c := range []struct{ takenOver, controller, want string }{
 		{"nginx", "k8s.io/inner", `ingress-nginx follows spec.ingressClassName "inner"`},
 		{"nginx,inner", "k8s.io/inner", "allow=192.0.2.0/24"},
-		{"nginx", ingress.ControllerName, "deny=198.51.100.0/24"},
+		{"nginx", model.IngressController, "deny=198.51.100.0/24"},
 	} {
 		field := "inner"
 		i := &networkingv1.Ingress{Spec: networkingv1.IngressSpec{IngressClassName: &field}, ObjectMeta: metav1.ObjectMeta{

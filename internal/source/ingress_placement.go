@@ -57,7 +57,8 @@ func (r AdminRestrictions) proxyProtocolWarning(class string) string {
 // dedicatedAddressHint tells the user how to give a class its own address.
 func (r AdminRestrictions) dedicatedAddressHint(class string) string {
 	if r.IngressClass == "" {
-		return fmt.Sprintf("give the class its own address with --take-over-class %s,%s", DefaultIngressClass, class)
+		return fmt.Sprintf("give the class its own address with --take-over-class %s,%s",
+			model.DefaultIngressClass, class)
 	}
 	return fmt.Sprintf("run pods with --ingress-class %s --take-over-class %[1]s", class)
 }

@@ -300,9 +300,6 @@ func (r AdminRestrictions) servesClass(class string) bool {
 	return r.IngressClass == "" || r.IngressClass == class || r.TakesOver(class)
 }
 
-// DefaultIngressClass is the name of minato's IngressClass, unless the administrator chooses another one.
-const DefaultIngressClass = model.DefaultIngressClass
-
 // unservedFindings returns a warning for an Ingress that no controller serves. It returns nil if the Ingress belongs to
 // another controller. class is nil if the IngressClass does not exist.
 func (r AdminRestrictions) unservedFindings(ing *model.Ingress, class *IngressClassObject) model.Findings {
@@ -310,7 +307,7 @@ func (r AdminRestrictions) unservedFindings(ing *model.Ingress, class *IngressCl
 	// about the others, but not if the Ingress has an address: other minato pods are probably serving it.
 	isResponsible := r.IngressClass == "" || r.IngressClass == ing.Class
 	hasAddress := len(ing.Addrs)+len(ing.Hostnames) > 0
-	if !isResponsible && (r.IngressClass != DefaultIngressClass || hasAddress) {
+	if !isResponsible && (r.IngressClass != model.DefaultIngressClass || hasAddress) {
 		return nil
 	}
 

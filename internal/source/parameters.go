@@ -133,7 +133,7 @@ func (j *joiner) buildClassParameters(class *IngressClassObject) *model.ProxyCon
 // isPrimaryClass reports whether the connection settings of a class take effect. minato's classes share one IP address,
 // so only one of them can define these settings.
 func (r AdminRestrictions) isPrimaryClass(class string) bool {
-	return r.TakeOverAll || class == cmp.Or(r.IngressClass, DefaultIngressClass)
+	return r.TakeOverAll || class == cmp.Or(r.IngressClass, model.DefaultIngressClass)
 }
 
 // ignoredClassKeys returns the parameter keys that have no effect for one of minato's IngressClasses.
@@ -145,7 +145,7 @@ func (r AdminRestrictions) ignoredClassKeys(class string) []nginx.IgnoredKeys {
 	case !r.isPrimaryClass(class):
 		ignored = append(ignored, nginx.IgnoredKeys{
 			Keys:   nginx.ClientConnectionParameters,
-			Reason: "class " + DefaultIngressClass + " decides about the connections at the same address",
+			Reason: "class " + model.DefaultIngressClass + " decides about the connections at the same address",
 		})
 	case slices.ContainsFunc(r.TakenOverClasses(), sharesAddress):
 		ignored = append(ignored, nginx.IgnoredKeys{

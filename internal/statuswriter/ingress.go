@@ -18,8 +18,6 @@ import (
 
 	"minato/internal/model"
 	routes "minato/internal/route"
-	"minato/internal/source"
-	sourceingress "minato/internal/source/ingress"
 	"minato/internal/statuswriter/events"
 	"minato/internal/statuswriter/proxyservice"
 )
@@ -274,10 +272,10 @@ func (w *IngressWriter) ensureClass(ctx context.Context) error {
 	if err == nil && len(existing.Items) == 0 {
 		_, err = classes.Create(ctx, &networkingv1.IngressClass{
 			ObjectMeta: metav1.ObjectMeta{
-				Name:        source.DefaultIngressClass,
+				Name:        model.DefaultIngressClass,
 				Annotations: map[string]string{networkingv1.AnnotationIsDefaultIngressClass: "true"},
 			},
-			Spec: networkingv1.IngressClassSpec{Controller: sourceingress.ControllerName},
+			Spec: networkingv1.IngressClassSpec{Controller: model.IngressController},
 		}, metav1.CreateOptions{})
 	}
 	if err != nil && !apierrors.IsAlreadyExists(err) {

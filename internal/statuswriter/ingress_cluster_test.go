@@ -12,11 +12,10 @@ import (
 
 	"minato/internal/apply/status"
 	"minato/internal/model"
-	sourceingress "minato/internal/source/ingress"
 )
 
 var minatoClass = &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "minato"},
-	Spec: networkingv1.IngressClassSpec{Controller: sourceingress.ControllerName}}
+	Spec: networkingv1.IngressClassSpec{Controller: model.IngressController}}
 
 // frontOfManifests is the Service in front of the proxies as Kubernetes keeps it: node2's agent is not ready.
 func frontOfManifests() (*corev1.Service, *discoveryv1.EndpointSlice) {
@@ -73,7 +72,7 @@ func TestTheClassIsMadeOnlyWhereThereIsNone(t *testing.T) {
 	w := newIngressWorld(t)
 	w.eventually("the class", func() bool {
 		c, err := w.client.NetworkingV1().IngressClasses().Get(t.Context(), "minato", metav1.GetOptions{})
-		return err == nil && c.Spec.Controller == sourceingress.ControllerName &&
+		return err == nil && c.Spec.Controller == model.IngressController &&
 			c.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"
 	})
 	other := newIngressWorld(t, &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "nginx"}})

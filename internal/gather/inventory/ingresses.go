@@ -29,7 +29,7 @@ func (c *collector) convertIngresses() (ingresses []*model.Ingress) {
 		}
 
 		controller := c.IngressClasses[ing.Class].Controller
-		if controller != "" && controller != ingress.ControllerName {
+		if controller != "" && controller != model.IngressController {
 			ing = convertWithoutNginxAnnotations(o)
 		}
 

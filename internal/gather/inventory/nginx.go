@@ -9,7 +9,6 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/ingress"
 )
 
 // addClass records an IngressClass. It recognizes ingress-nginx by spec.controller or by the Helm chart's label,
@@ -21,7 +20,7 @@ func (c *collector) addClass(o *networkingv1.IngressClass) {
 	}
 	if strings.Contains(o.Spec.Controller+" "+o.Labels["app.kubernetes.io/name"], "ingress-nginx") {
 		c.nginxClasses[o.Name] = source.ConvertIngressClass(o)
-	} else if o.Spec.Controller == ingress.ControllerName && o.Spec.Parameters != nil {
+	} else if o.Spec.Controller == model.IngressController && o.Spec.Parameters != nil {
 		c.classesWithParameters = append(c.classesWithParameters, o)
 	}
 }

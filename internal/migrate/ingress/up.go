@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"minato/internal/model"
-	"minato/internal/source"
 )
 
 // minatoUpFlags returns the flags with which `minato up` serves all classes in one process. notes describe what the
@@ -20,7 +19,7 @@ func minatoUpFlags(replacements []*replacement) (flags, notes, steps []string) {
 	replacements, sharedClass := moveHostPortClassFirst(replacements)
 	if sharedClass == "" && len(replacements) > 0 {
 		// No class can use the node's ports. Put minato's own class first, so that the others get their own addresses.
-		flags = append(flags, "--take-over-class="+source.DefaultIngressClass)
+		flags = append(flags, "--take-over-class="+model.DefaultIngressClass)
 	}
 
 	for _, rp := range replacements {

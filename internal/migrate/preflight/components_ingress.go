@@ -120,7 +120,7 @@ func readyProxiesByClass(c *Cluster) map[string][]string {
 
 	controllers := c.nginxControllers()
 	for _, o := range c.IngressClasses {
-		if o.Spec.Controller == ingress.ControllerName {
+		if o.Spec.Controller == model.IngressController {
 			add(o.Name, AgentName, agentsReady)
 		}
 		for _, controller := range controllers {

@@ -110,9 +110,8 @@ func (x *exchange) applyReplacement(r *model.Replacement, value string) (string,
 		return value, false
 	}
 
-	// A one-character name is the number of a capture group, as in $1.
 	lookup := func(name string) string {
-		if len(name) > 1 {
+		if !model.IsCaptureGroup(name) {
 			return x.variableValue(name)
 		}
 		if n := int(name[0] - '0'); n < len(groups) {

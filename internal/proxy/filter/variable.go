@@ -102,11 +102,10 @@ func (x *exchange) variableValue(name string) string {
 		return rawCookie(req.Header, suffix)
 	}
 
-	if len(name) > 1 || x.rule == nil {
+	if !model.IsCaptureGroup(name) || x.rule == nil {
 		return x.snippetVariable(name)
 	}
 
-	// A one-character name is the number of a capture group in the rule's path, as in $1.
 	groups := x.rule.CaptureGroups(x.path)
 	if n := int(name[0] - '0'); n < len(groups) {
 		return groups[n]
@@ -182,7 +181,7 @@ func (x *exchange) authResponseCookie(name string) string {
 }
 
 // isPathVariable reports whether a variable holds the decoded path or one of its capture groups.
-func isPathVariable(name string) bool { return name == "uri" || len(name) == 1 }
+func isPathVariable(name string) bool { return name == "uri" || model.IsCaptureGroup(name) }
 
 // pathEscapedVariable returns the value of a variable for use in a redirect URL, before the query.
 func (x *exchange) pathEscapedVariable(name string) string {

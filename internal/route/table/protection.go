@@ -106,7 +106,7 @@ func (r *Rule) expandsDifferently(other *Rule, auth *model.ExternalAuth) bool {
 	}
 
 	return slices.ContainsFunc(parts, func(part model.TemplatePart) bool {
-		if isCaptureGroup := len(part.Variable) == 1; isCaptureGroup {
+		if model.IsCaptureGroup(part.Variable) {
 			return r.OriginalPath != other.OriginalPath
 		}
 		a, _ := r.Variable(part.Variable)

@@ -39,7 +39,7 @@ const AllValuesPrefix = "all_"
 func (r *SnippetResult) Variable(name string) (value string, ok bool) {
 	switch {
 	case r == nil:
-	case len(name) == 1: // a capture group, $1 to $9
+	case model.IsCaptureGroup(name):
 		return captureGroup(r.groups, name), true
 	case strings.HasPrefix(name, model.SetVariablePrefix):
 		return r.variables[name], true
@@ -294,7 +294,7 @@ func (r *snippetRunner) setResponse(vars Variables, status int, location, body m
 
 // isPathVariable reports whether a variable holds a part of the path, and has therefore been unescaped.
 func (r *snippetRunner) isPathVariable(name string) bool {
-	return name == "uri" || name == "document_uri" || (len(name) == 1 && r.groupsFromPath)
+	return name == "uri" || name == "document_uri" || (model.IsCaptureGroup(name) && r.groupsFromPath)
 }
 
 // escapeForPath escapes the value of the named variable for use in the path of a URL.

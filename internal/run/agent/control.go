@@ -3,15 +3,15 @@ package agent
 import (
 	"context"
 
+	"minato/internal/model"
 	"minato/internal/run/podcontrol"
-	"minato/internal/source"
 )
 
 // baseProcessState returns the information that the control socket can report even before the agent serves its node.
 func (a *agent) baseProcessState() podcontrol.Process {
 	return podcontrol.Process{
 		Components:   a.Components.enabledNames(),
-		IngressClass: source.DefaultIngressClass,
+		IngressClass: model.DefaultIngressClass,
 		CheckReady:   a.initialSync.checkComplete,
 		APIErrors:    &a.apiServers.Errors,
 	}

@@ -25,9 +25,6 @@ import (
 	"minato/internal/text/plural"
 )
 
-// ControllerName is the spec.controller of the IngressClasses that minato serves.
-const ControllerName = model.IngressController
-
 // ClassAnnotation is the legacy way to choose the class of an Ingress. It takes precedence over spec.ingressClassName.
 const ClassAnnotation = "kubernetes.io/ingress.class"
 

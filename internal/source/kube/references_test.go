@@ -21,7 +21,6 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
-	sourceingress "minato/internal/source/ingress"
 	"minato/internal/source/nginx"
 )
 
@@ -31,7 +30,7 @@ var (
 	frames = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "security"},
 		Data: map[string]string{"X-Frame-Options": "DENY"}}
 	class = &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "minato"},
-		Spec: networkingv1.IngressClassSpec{Controller: sourceingress.ControllerName}}
+		Spec: networkingv1.IngressClassSpec{Controller: model.IngressController}}
 	site = &networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "site",
 		Annotations: map[string]string{nginx.AnnotationPrefix + "auth-type": "basic",
 			nginx.AnnotationPrefix + "auth-secret":    "users",

@@ -18,7 +18,6 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/ingress"
 	"minato/internal/source/kube"
 )
 
@@ -219,7 +218,7 @@ func checkReplacedReferences(t *testing.T, others []string) {
 	}
 	must(w.admin.NetworkingV1().IngressClasses().Create(t.Context(), &networkingv1.IngressClass{
 		ObjectMeta: metav1.ObjectMeta{Name: "minato"},
-		Spec:       networkingv1.IngressClassSpec{Controller: ingress.ControllerName},
+		Spec:       networkingv1.IngressClassSpec{Controller: model.IngressController},
 	}, metav1.CreateOptions{}))
 
 	r := w.startReferenceReader()

@@ -77,8 +77,7 @@ func (t *trace) followRequest() {
 		return
 	}
 
-	forwards := match.Pool != nil && !match.RedirectsToHTTPS
-	if t.APIOnly && forwards && service != nil && service.Type == model.TypeExternalName {
+	if t.APIOnly && match.Forwards() && service != nil && service.Type == model.TypeExternalName {
 		r.Deliver("the Ingress controller passes the request on to %s, if it follows ExternalName Services",
 			service.ExternalName)
 		r.Uncheckedf("whether %s answers, also with the header Host: %s", service.ExternalName, host)
@@ -86,7 +85,7 @@ func (t *trace) followRequest() {
 		return
 	}
 
-	if forwards {
+	if match.Forwards() {
 		if service != nil {
 			endpoints = t.ServiceEndpoints(service, r)
 		}
@@ -122,7 +121,7 @@ func (t *trace) setRequestVerdict(
 		r.Uncheckedf("whether %s answers, also with the header Host: %s", match.Pool.External, host)
 	}
 
-	if match.Pool != nil && !match.RedirectsToHTTPS && t.Ingresses().AuthFailure(match.Rule.Policy) != "" {
+	if match.Forwards() && t.Ingresses().AuthFailure(match.Rule.Policy) != "" {
 		req.Backends = nil
 		r.Refuse(model.AuthUnreachable, "the Ingress proxy answers with error 500 (%s): %s", match.Rule.Origin(),
 			t.Ingresses().AuthFailure(match.Rule.Policy))
