@@ -47,6 +47,25 @@ func expectAlive(t *testing.T, event string, all []*Conn) {
 	}
 }
 
+// sendDelayedACKs acknowledges the last responses now. The kernel would do that up to 200 ms later.
+func sendDelayedACKs(t *testing.T, all []*Conn) {
+	t.Helper()
+	for _, conn := range all {
+		raw, err := conn.Conn.(syscall.Conn).SyscallConn()
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		var optionErr error
+		err = raw.Control(func(fd uintptr) {
+			optionErr = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_QUICKACK, 1)
+		})
+		if err := errors.Join(err, optionErr); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 func expectReset(t *testing.T, conn *Conn) {
 	t.Helper()
 	if _, err := conn.Ask("/", 0); !errors.Is(err, syscall.ECONNRESET) {
@@ -145,6 +164,8 @@ func TestRelayedConnectionsSurviveAReloadOfTheFirewall(t *testing.T) {
 	expectDrift("the move", false)
 
 	for _, damage := range []string{"flush ruleset", "flush table ip minato-relay", "delete table ip6 minato-relay"} {
+		// Nothing can relay a packet that arrives while the rules are gone, so the connections must be idle.
+		sendDelayedACKs(t, conns)
 		shell(t, n.NS, "nft %s", damage)
 		_, err := n.Dataplane.DetectDrift(t.Context())
 		n.must(err)
