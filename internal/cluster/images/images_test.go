@@ -215,6 +215,35 @@ func TestLoadSaysWhatIsWrong(t *testing.T) {
 	}
 }
 
+// withConfig is an image whose configuration may contradict its layers.
+type withConfig struct {
+	v1.Image
+	config *v1.ConfigFile
+}
+
+func (i withConfig) RawConfigFile() ([]byte, error) { return json.Marshal(i.config) }
+
+// containerd would refuse such an image only when a pod needs it.
+func TestLoadRefusesLayersThatTheConfigurationDoesNotName(t *testing.T) {
+	for want, damage := range map[string]func([]v1.Hash) []v1.Hash{
+		errWrongDigest.Error():                    func(ids []v1.Hash) []v1.Hash { return []v1.Hash{ids[1], ids[0]} },
+		"2 layers, but its configuration lists 3": func(ids []v1.Hash) []v1.Hash { return append(ids, ids[0]) },
+	} {
+		image := randomImage(t)
+		config, err := image.ConfigFile()
+		if err != nil {
+			t.Fatal(err)
+		}
+		config = config.DeepCopy()
+		config.RootFS.DiffIDs = damage(config.RootFS.DiffIDs)
+
+		_, err = open(t).Load(t.Context(), dockerArchive(t, "app:1", withConfig{image, config}))
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("Load = %v, want %q", err, want)
+		}
+	}
+}
+
 func TestADamagedBlobIsRefused(t *testing.T) {
 	s := open(t)
 	h, _, err := v1.SHA256(bytes.NewReader([]byte("right")))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/partial"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
@@ -107,9 +108,18 @@ func (s *Store) addImage(ctx context.Context, image v1.Image, ref string) (Image
 		return Image{}, err
 	}
 
+	// The configuration names the digests. Asking a compressed layer for its own would decompress it twice.
+	diffIDs, err := partial.DiffIDs(image)
+	if err != nil {
+		return Image{}, err
+	}
+	if len(diffIDs) != len(layers) {
+		return Image{}, fmt.Errorf("the image has %d layers, but its configuration lists %d", len(layers), len(diffIDs))
+	}
+
 	manifest := v1.Manifest{SchemaVersion: 2, MediaType: types.OCIManifestSchema1}
-	for _, layer := range layers {
-		d, err := s.addLayer(ctx, layer)
+	for i, layer := range layers {
+		d, err := s.addLayer(ctx, layer, diffIDs[i])
 		if err != nil {
 			return Image{}, err
 		}
@@ -132,13 +142,8 @@ func (s *Store) addImage(ctx context.Context, image v1.Image, ref string) (Image
 	return s.tagImage(ref, d)
 }
 
-// addLayer stores a layer uncompressed, and returns its descriptor.
-func (s *Store) addLayer(ctx context.Context, layer v1.Layer) (v1.Descriptor, error) {
-	diffID, err := layer.DiffID()
-	if err != nil {
-		return v1.Descriptor{}, err
-	}
-
+// addLayer stores a layer uncompressed, and returns its descriptor. It fails unless that content has the digest diffID.
+func (s *Store) addLayer(ctx context.Context, layer v1.Layer, diffID v1.Hash) (v1.Descriptor, error) {
 	r, err := layer.Uncompressed()
 	if err != nil {
 		return v1.Descriptor{}, err
