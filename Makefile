@@ -142,9 +142,8 @@ stress stress-connections stress-ingress stress-instance oracle oracle-ingress c
 
 check: $(CNI) $(CRDS) ## the inner loop: vet, static analysis, unit tests (<= 5 minutes warm)
 	go vet ./...
-	CGO_ENABLED=1 go test -vet=off -race $$(scripts/packages race)
-	go test -vet=off $$(scripts/without-race)
-	go test -vet=off -short $$(scripts/packages plain) $$(scripts/packages kernel | grep /internal/)
+	CGO_ENABLED=1 go test -vet=off -race -short $$(scripts/packages race)
+	go test -vet=off -short $$(scripts/packages race plain) $$(scripts/packages kernel | grep /internal/)
 
 lint: $(CNI) $(CRDS) ## static analysis of all modules: go vet, staticcheck, gofmt, go mod tidy, tsc, ESLint, and lines of at most 120 characters
 	@scripts/lint
@@ -166,7 +165,7 @@ test-all: ## as root: run every suite that CI leaves out, in parts that can be r
 	@scripts/setup ci
 	@go build -o bin/test-all.run ./test/all && exec bin/test-all.run -parts '$(PARTS)' $(if $(LIST),-list)
 
-test-race: build ## as root: the kubelet and `minato up` with the race detector, which `make ci` leaves out
+test-race: build ## as root: the unit tests in full, the kubelet and `minato up` with the race detector, which `make ci` leaves out
 	@scripts/test-race
 
 test-netns: ## the real-kernel tests, in network namespaces of their own

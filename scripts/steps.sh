@@ -54,10 +54,10 @@ submake() { make --no-print-directory "$@"; }
 gotest() { go test -json -vet=off -timeout 40m "$@"; } # lint runs go vet
 # systemtest is for tests that start minato's programs. These pace the garbage collector themselves unless GOGC is set.
 systemtest() { MINATO_BIN=$top/bin/minato gotest -count=1 -exec 'env -u GOGC' "$@"; }
-# over GROUP COMMAND... runs the command with the packages of a group as its last arguments.
+# over GROUPS COMMAND... runs the command with the packages of the groups as its last arguments.
 over() {
   local packages
-  packages=$(scripts/packages "$1") && "${@:2}" $packages
+  packages=$(scripts/packages $1) && "${@:2}" $packages
 }
 
 step_format() { scripts/format; }

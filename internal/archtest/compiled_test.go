@@ -46,6 +46,25 @@ func TestTheQuickTestsCoverEveryJobWithoutTheAPIServer(t *testing.T) {
 	}
 }
 
+func TestCIRunsWhatTheQuickTestsLeaveOut(t *testing.T) {
+	testenv.SkipIfShort(t)
+	quick, rest := script(t, "packages", "quick"), script(t, "packages", "rest")
+	for _, pkg := range script(t, "packages", "race", "plain") {
+		if !slices.Contains(quick, pkg) && !slices.Contains(rest, pkg) {
+			t.Errorf("neither `make test` nor `make ci` runs %s", pkg)
+		}
+	}
+
+	// Each of these uses -short in another way, except the last.
+	for pkg, want := range map[string]bool{
+		"proxy": true, "archtest": true, "model/netpol": true, "migrate/cutover": true, "route": true, "dns/server": false,
+	} {
+		if got := slices.Contains(rest, module+"internal/"+pkg); got != want {
+			t.Errorf("`make ci` runs %s again: %t, want %t", pkg, got, want)
+		}
+	}
+}
+
 func TestAllModulesShareOneClientGo(t *testing.T) {
 	testenv.SkipIfShort(t)
 	const scheme = "k8s.io/client-go/kubernetes/scheme"

@@ -115,6 +115,7 @@ spec: {type: LoadBalancer, ports: [{port: 80}]}
 `
 
 func TestDashboardFitsWindowsOfAllWidths(t *testing.T) {
+	long(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{})
 	b := w.Browse(t, dashboard(t, w), "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")

@@ -49,6 +49,7 @@ metadata: {name: web}
 spec: {podSelector: {}, ingress: [{from: [{ipBlock: {cidr: %s}}]}]}`
 
 func TestDirectServerReturnWithPoliciesAndADrainTimeout(t *testing.T) {
+	long(t)
 	t.Parallel()
 	w, c := startSpreading(t)
 	c.Annotate(t, true)

@@ -56,6 +56,7 @@ func awaitMatches(t *testing.T, w *world.World, command string, times int, patte
 }
 
 func TestADrainTimeoutMovesTheClientsOfDatabases(t *testing.T) {
+	long(t)
 	w, c := startDatabases(t)
 	w.Kubectl(t, "-n", "plain", "annotate", "service", "db", "minato.io/drain-timeout=30")
 	c.MoveLabel(t)

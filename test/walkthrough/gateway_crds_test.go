@@ -11,6 +11,7 @@ import (
 )
 
 func TestTheCRDsOfTheGatewayAPIAreThereAndCanBeReplaced(t *testing.T) {
+	long(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "1"}})
 	want := func(text string, args ...string) {

@@ -73,6 +73,7 @@ func TestAnInternalGatewayBalancesGRPCCalls(t *testing.T) {
 }
 
 func TestGRPCChannelsSurviveTheDeathOfAnUninvolvedNode(t *testing.T) {
+	long(t)
 	w := world.Start(t, world.Config{Images: []string{grpcguide.Image}, Up: []string{"--nodes", "3"}})
 	w.Kubectl(t, "label", "node", "node3", grpcguide.EmptyLabel+"=true")
 	clients := grpcguide.Cluster{Kubectl: w.Kubectl, File: grpcguide.File,

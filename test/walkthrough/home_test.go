@@ -93,6 +93,7 @@ func (h *home) onLaptop(url string, flags ...string) func() world.Result {
 }
 
 func TestHome(t *testing.T) {
+	long(t)
 	t.Parallel()
 	images := []string{"nginx", "nginx:1.12", "redis:3.2", "centos:7"}
 	// another resolver and another web server, on all addresses of the machine

@@ -32,6 +32,7 @@ const http3Manifests = `---
 ` + world.HTTP3Site
 
 func TestChromiumUsesHTTP3AndLosesNoRequestInAnUpgrade(t *testing.T) {
+	long(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "2"}})
 	get := func(args ...string) (value string) {

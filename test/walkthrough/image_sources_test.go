@@ -26,6 +26,7 @@ import (
 )
 
 func TestImagesComeFromFoldersAndMirrorsAndAreRemoved(t *testing.T) {
+	long(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "1"}})
 	base, err := tarball.ImageFromPath(busybox(t), nil)

@@ -92,6 +92,7 @@ spec:
 
 // Whoever develops an image builds it again under the same name, loads it and restarts the rollout.
 func TestAnImageThatIsLoadedAgainIsUsed(t *testing.T) {
+	long(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "2"}})
 	base, err := tarball.ImageFromPath(busybox(t), nil)

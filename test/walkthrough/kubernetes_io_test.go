@@ -15,6 +15,7 @@ import (
 // The tutorials of kubernetes.io about persistent volumes work as they are written: with the same commands, names and
 // images, and with WordPress and a database that really run.
 func TestTutorialsOfKubernetesIO(t *testing.T) {
+	long(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Images: []string{"nginx", "registry.k8s.io/nginx-slim:0.21",
 		"registry.k8s.io/nginx-slim:0.24", "busybox:1.28"}})

@@ -161,6 +161,7 @@ func awaitAnswer(t *testing.T, node netns.NS, port int) {
 
 // While another process takes over, no connection at the loopback fails, and clients of UDP are answered afterwards.
 func TestATakeoverLosesNoConnectionAtTheLoopback(t *testing.T) {
+	long(t)
 	w, node := startEcho(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -182,6 +183,7 @@ func TestATakeoverLosesNoConnectionAtTheLoopback(t *testing.T) {
 // A process that is killed leaves nothing that keeps the next one from answering: neither at the ports, nor for clients
 // that were answered before, nor for connections.
 func TestTheLoopbackAnswersAgainAfterACrash(t *testing.T) {
+	long(t)
 	w, node := startEcho(t)
 	known := converse(t, node, loopback(30053), 5*time.Millisecond)
 	known.run(t.Context(), 10)

@@ -12,6 +12,7 @@ import (
 )
 
 func TestPodsReachTheUsersMachineByName(t *testing.T) {
+	long(t)
 	t.Parallel()
 	for _, mode := range []string{"--nodes=1", "--host"} {
 		t.Run(mode, func(t *testing.T) {

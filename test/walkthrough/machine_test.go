@@ -27,6 +27,7 @@ func untilShows(t *testing.T, w *world.World, line, want string) {
 }
 
 func TestAHostNodeWaitsForTheLANAndReportsAnotherSubnet(t *testing.T) {
+	long(t)
 	t.Parallel()
 	h := startHome(t, []string{"nginx"}, func(machine netns.NS) {
 		netnstest.Run(t, machine, "sh", "-ec", "ip link add docker0 up type bridge; ip address add 172.17.0.1/16 dev docker0")

@@ -278,6 +278,7 @@ func TestRemovingANodeLosesNoData(t *testing.T) {
 
 // systemd and the first process of a container see the same as a terminal.
 func TestAProcessInTheForegroundKeepsTheClusterWhenItsNodesChange(t *testing.T) {
+	long(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "1"}})
 	mustVerb(t, w, "down")

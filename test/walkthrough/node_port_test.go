@@ -63,6 +63,7 @@ func TestC_NodePort(t *testing.T) {
 
 // The names of the nodes stay: the examples name them.
 func TestC_NodePortOverIPv6(t *testing.T) {
+	long(t)
 	t.Parallel()
 	testNodePort(t, world.Config{}, lan6)
 }

@@ -52,6 +52,7 @@ func (s guardedShop) reaches(t *testing.T, url string, want bool) {
 }
 
 func TestExplainFindsOutagesOfPoliciesAndItsFixesAreNarrow(t *testing.T) {
+	long(t)
 	t.Parallel()
 	s := newGuardedShop(t, world.Config{Up: []string{"--nodes", "2"}})
 	front := "http://" + world.InURL(s.nodes[1])

@@ -93,6 +93,7 @@ func signalled(t *testing.T, w *world.World, argv []string, until string, signal
 
 // Whatever runs on ends with the signals that end programs, and in the same way as with the machine's own kubectl.
 func TestSignalsEndEveryCommand(t *testing.T) {
+	long(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Images: []string{"busybox"}, Up: []string{"--nodes", "1"}})
 	file := filepath.Join(t.TempDir(), "objects.yaml")

@@ -15,6 +15,7 @@ import (
 
 // TestExplainAndStatusFitATerminal asks in every way that explain answers, on a real terminal with 80 columns.
 func TestExplainAndStatusFitATerminal(t *testing.T) {
+	long(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "2"}, Images: []string{"busybox"}})
 	file, err := filepath.Abs("testdata/terminal.yaml")

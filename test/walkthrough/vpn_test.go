@@ -34,6 +34,7 @@ func checkAddedRange(t *testing.T, w *world.World, inside string) {
 }
 
 func TestALaptopWithAVPN(t *testing.T) {
+	long(t)
 	t.Parallel()
 	const resolver, proxy, via = "10.100.0.53", "10.100.0.7", " via " + netnstest.InternetAddr
 	w := world.Start(t, world.Config{

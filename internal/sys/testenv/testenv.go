@@ -58,7 +58,8 @@ func SkipUnlessSelected(t testing.TB, target string) {
 	}
 }
 
-// SkipIfShort skips a slow test under -short.
+// SkipIfShort skips a slow test under -short. scripts/packages looks for calls of this and the next two functions, so
+// that `make ci` runs their packages in full.
 func SkipIfShort(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
