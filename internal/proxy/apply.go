@@ -74,14 +74,17 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	return nil
 }
 
-// activatePlan switches new requests to plan. It then closes the tunnels of the routes that were removed, and frees
-// their backend pools, metrics and rate limit state.
+// activatePlan switches new requests to plan. It then closes the tunnels that plan does not allow, and frees the
+// backend pools, metrics and rate limit state of the routes that were removed.
 func (s *Server) activatePlan(plan *route.Plan) {
 	old := s.routes.Load()
 	pools, closeRemovedPools := old.Pools.Next(old.Plan, plan)
 	s.routes.Store(&filter.Routes{Plan: plan, Pools: pools})
 	closeRemovedPools()
 
+	if !plan.SameTables(old.Plan) {
+		s.tunnels.Recheck()
+	}
 	for _, source := range plan.DeletedIngressesAndRoutes(old.Plan) {
 		s.tunnels.CloseRoute(source)
 		for _, chain := range s.allChains() {

@@ -164,8 +164,8 @@ func (p *Plan) ShareIngresses(other *Plan) *Plan {
 	return &shared
 }
 
-// sameTables reports whether two plans have the same routes at all addresses.
-func (p *Plan) sameTables(other *Plan) bool {
+// SameTables reports whether two plans have the same routes at all addresses.
+func (p *Plan) SameTables(other *Plan) bool {
 	sameTable := func(a, b addressRoutes) bool { return a.table.Equal(b.table) }
 	return p.table.Equal(other.table) && maps.EqualFunc(p.dedicatedClasses, other.dedicatedClasses, sameTable)
 }

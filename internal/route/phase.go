@@ -14,7 +14,7 @@ func (p *Plan) Withdraw(next *Plan) *Plan {
 	// If the routes differ, lookups in the interim plan also consult next, to find the added access control.
 	interim := *p
 	interim.upcoming = nil
-	if !next.sameTables(p) {
+	if !next.SameTables(p) {
 		interim.upcoming = next
 	}
 

@@ -155,7 +155,7 @@ func (r *requestReport) serverName() string {
 // upstreamName returns the name of the nginx upstream that would have served the request in ingress-nginx.
 func (r *requestReport) upstreamName() string {
 	const defaultUpstream = "upstream-default-backend"
-	if !r.matchedRule() || (r.rule.IsDefault && r.rule.FirstPool().IsZero()) {
+	if !r.matchedRule() || r.rule.IsDefaultWithoutBackend() {
 		return defaultUpstream
 	}
 	if r.errorPageStatus == 0 {

@@ -58,11 +58,13 @@ type exchange struct {
 
 	runningGroup *atomic.Int64 // set while the request is counted in Config.Running
 	tunnel       *tunnel.Conn  // set once the request has become a tunnel
+	admission    *admission    // set once a request for an upgrade has its rule, or from the start in a recheck
 
 	releaseRateLimit   func() // frees the request's slots in the rate limiters; may be nil
 	authResponseHeader message.Header
-	identityChecked    bool     // removeForgedIdentity has run
-	listenerCookies    []string // Set-Cookie values from the ExternalAuth servers of the listener
+	identityChecked    bool                 // removeForgedIdentity has run
+	listenerCookies    []string             // Set-Cookie values from the ExternalAuth servers of the listener
+	listenerAuth       []table.ListenerAuth // the checks of the listener that the request has passed
 
 	out             message.Request // the request to the backend
 	pool            *upstream.Pool

@@ -13,6 +13,11 @@ import (
 // checkListenerAuth applies the ExternalAuth filters of a Gateway's listener in order. It runs before the route is
 // chosen, so that routes can match on the headers that the auth servers set, and never on forged ones.
 func checkListenerAuth(x *exchange, checks []table.ListenerAuth) (answered bool) {
+	if x.admission != nil {
+		return !x.admission.hasPassed(checks)
+	}
+	x.listenerAuth = checks
+
 	// Charge the subrequests to the listener's owner. The request is charged again once it has its route.
 	x.rule = checks[0].Rule
 	answered = acquireBudget(x)

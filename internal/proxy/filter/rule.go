@@ -69,6 +69,10 @@ func (x *exchange) applyRule(result table.Result) (answered bool) {
 		return x.reject(model.CauseInvalidRoute, http.StatusServiceUnavailable,
 			"This address asks for a protection that is not available here.")
 	}
+
+	if x.requestedUpgrade() != "" && x.admission == nil {
+		x.recordAdmission()
+	}
 	return false
 }
 
@@ -127,14 +131,18 @@ func listenerAccepts(listener *table.Listener, conn *message.Conn) bool {
 	if listener == nil || !listener.Spec.Valid || listener.ForwardsStreams() {
 		return false
 	}
+	return acceptsHandshake(listener.Spec, conn)
+}
 
+// acceptsHandshake reports whether a connection's TLS handshake meets the settings of a listener.
+func acceptsHandshake(listener *model.Listener, conn *message.Conn) bool {
 	session := conn.Session
-	if !listener.Spec.TLSOptions.Accepts(session.Version, session.CipherSuite, session.Curve) {
+	if !listener.TLSOptions.Accepts(session.Version, session.CipherSuite, session.Curve) {
 		return false
 	}
 
 	// If client certificates are required, the CA that verified this client must still be listed.
-	validation := listener.Spec.ClientValidation
+	validation := listener.ClientValidation
 	if validation == nil || validation.Optional {
 		return true
 	}

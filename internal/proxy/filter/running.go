@@ -41,11 +41,24 @@ func (x *exchange) endCounting() {
 func (x *exchange) trackTunnel(kind tunnel.Kind, backend net.Conn, abort func()) net.Conn {
 	x.endCounting()
 
-	source, tunnels := x.rule.Source, x.chain.Tunnels
-	x.tunnel = tunnels.Add(source, kind, backend, abort)
-	// The route may have been deleted while the backend was being asked.
-	if x.routes.Plan.HasIngressOrRoute(source) && !x.chain.Routes().Plan.HasIngressOrRoute(source) {
-		tunnels.CloseRoute(source)
+	// x is reused after the tunnel has ended, when a recheck may still be running.
+	chain, ctx, source := x.chain, x.ctx, x.rule.Source
+	request, refuse := x.in, refusePassthrough
+	if kind == tunnel.Upgraded {
+		if x.admission == nil { // a snippet has added the header Upgrade
+			x.recordAdmission()
+		}
+		request, refuse = x.admission.request, x.admission.refuse
+	}
+	isAllowed := func() bool { return chain.recheck(ctx, request, refuse) }
+	x.tunnel = chain.Tunnels.Add(source, kind, backend, abort, isAllowed)
+
+	// The routes may have changed while the backend was being asked.
+	switch plan := chain.Routes().Plan; {
+	case x.routes.Plan.HasIngressOrRoute(source) && !plan.HasIngressOrRoute(source):
+		chain.Tunnels.CloseRoute(source)
+	case !plan.SameTables(x.routes.Plan):
+		chain.Tunnels.Recheck()
 	}
 	return x.tunnel
 }

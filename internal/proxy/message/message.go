@@ -196,6 +196,21 @@ func (r *Request) HeadSize() int {
 	return len(r.Method) + len(r.Host) + len(r.Target) + r.Header.Size() + len(r.Header)*int(unsafe.Sizeof(Field{}))
 }
 
+// CloneHead returns a copy of a client's request without its body. The copy stays valid after the response.
+func (r *Request) CloneHead() *Request {
+	return &Request{
+		Method:   strings.Clone(r.Method),
+		Host:     strings.Clone(r.Host),
+		Path:     strings.Clone(r.Path),
+		Query:    strings.Clone(r.Query),
+		Header:   r.Header.Clone(),
+		Upgrade:  strings.Clone(r.Upgrade),
+		Target:   strings.Clone(r.Target),
+		Protocol: strings.Clone(r.Protocol),
+		Conn:     r.Conn,
+	}
+}
+
 // SetTarget sets the path and the query from a text such as "/a?b".
 func (r *Request) SetTarget(target string) {
 	r.Path = target

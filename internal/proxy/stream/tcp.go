@@ -97,7 +97,7 @@ func (s *Server) forwardTCP(p *port, client net.Conn, peer netip.AddrPort) error
 
 	ctx, abort := context.WithCancel(s.ctx)
 	defer abort()
-	tracked := s.cfg.Tunnels.Add(p.route(), tunnel.Opaque, backend, abort)
+	tracked := s.cfg.Tunnels.Add(p.route(), tunnel.Opaque, backend, abort, nil)
 	defer s.cfg.Tunnels.Remove(tracked)
 
 	if !p.isDeleted.Load() { // the port may have been removed during the dial

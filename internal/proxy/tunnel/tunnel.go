@@ -1,6 +1,6 @@
 // Package tunnel tracks the connections that the proxy forwards without seeing requests in them: WebSockets, TLS
-// passthrough and TCP streams. They may never end by themselves, so the proxy closes them when their route is deleted,
-// and does not wait long for them when it shuts down.
+// passthrough and TCP streams. They may never end by themselves, so the proxy closes them when their route is deleted
+// or no longer admits them, and does not wait long for them when it shuts down.
 package tunnel
 
 import (
@@ -25,8 +25,10 @@ const (
 
 // Set holds the open tunnels of a proxy. The zero value is ready to use.
 type Set struct {
-	mu      sync.Mutex
-	byRoute map[model.ObjectRef]map[*Conn]bool
+	mu           sync.Mutex
+	byRoute      map[model.ObjectRef]map[*Conn]bool
+	needsRecheck bool // Recheck was called since the last pass began
+	isRechecking bool // a pass is scheduled or running
 }
 
 // Conn is the backend connection of a tunnel.
@@ -35,6 +37,7 @@ type Conn struct {
 	route     model.ObjectRef
 	kind      Kind
 	abort     func()
+	isAllowed func() bool // may be nil
 	movedData atomic.Bool // since Drain last looked
 }
 
@@ -53,8 +56,8 @@ func (c *Conn) Write(p []byte) (int, error) {
 func (c *Conn) CloseWrite() error { return wire.CloseWrite(c.Conn) }
 
 // Add tracks a tunnel of a route until Remove is called. The caller must copy its data through the result. abort must
-// end the tunnel, and may block.
-func (s *Set) Add(route model.ObjectRef, kind Kind, backend net.Conn, abort func()) *Conn {
+// end the tunnel, and may block. isAllowed is for Recheck, and may be nil.
+func (s *Set) Add(route model.ObjectRef, kind Kind, backend net.Conn, abort func(), isAllowed func() bool) *Conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -65,7 +68,7 @@ func (s *Set) Add(route model.ObjectRef, kind Kind, backend net.Conn, abort func
 		s.byRoute[route] = map[*Conn]bool{}
 	}
 
-	c := &Conn{Conn: backend, route: route, kind: kind, abort: abort}
+	c := &Conn{Conn: backend, route: route, kind: kind, abort: abort, isAllowed: isAllowed}
 	s.byRoute[route][c] = true
 	return c
 }
@@ -89,6 +92,52 @@ func (s *Set) CloseRoute(route model.ObjectRef) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.byRoute[route] {
+		s.abortLocked(c)
+	}
+}
+
+// recheckDelay is the pause before each pass over the tunnels. Changes in quick succession thus share one pass.
+const recheckDelay = 250 * time.Millisecond
+
+// Recheck schedules a pass that ends the tunnels which are no longer allowed. Passes never overlap.
+func (s *Set) Recheck() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.needsRecheck = len(s.byRoute) > 0
+	s.scheduleLocked()
+}
+
+func (s *Set) scheduleLocked() {
+	if s.needsRecheck && !s.isRechecking {
+		s.isRechecking = true
+		time.AfterFunc(recheckDelay, s.closeRefused)
+	}
+}
+
+// closeRefused is one pass of Recheck. It does not hold the lock during a check, which may have to verify a password.
+func (s *Set) closeRefused() {
+	s.mu.Lock()
+	s.needsRecheck = false
+	s.mu.Unlock()
+
+	var conns []*Conn
+	s.forEach(func(c *Conn) { conns = append(conns, c) })
+	for _, c := range conns {
+		if c.isAllowed != nil && !c.isAllowed() {
+			s.closeIfOpen(c)
+		}
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.isRechecking = false
+	s.scheduleLocked()
+}
+
+func (s *Set) closeIfOpen(c *Conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.byRoute[c.route][c] {
 		s.abortLocked(c)
 	}
 }

@@ -32,7 +32,7 @@ func TestDrainWaitsOnlyForStreamsThatMoveData(t *testing.T) {
 					endedAfter = time.Since(start)
 					near.Close()
 					close(done)
-				})
+				}, nil)
 
 				var from, to net.Conn = far, tunnel
 				if c.upload {

@@ -80,6 +80,9 @@ func (r *Rule) FirstPool() PoolName {
 	return r.Backends[0].Pool
 }
 
+// IsDefaultWithoutBackend reports whether the rule stands for requests that match no path, and forwards none of them.
+func (r *Rule) IsDefaultWithoutBackend() bool { return r.IsDefault && r.FirstPool().IsZero() }
+
 // MainBackend returns the backend that receives all requests, or the first backend if they are split. If the rule has
 // no backends, only Source is set in the result.
 func (r *Rule) MainBackend() Backend {

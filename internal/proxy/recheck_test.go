@@ -1,0 +1,279 @@
+package proxy
+
+import (
+	"bufio"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"minato/internal/model"
+)
+
+// socket is an open WebSocket to echoUpgrade.
+type socket struct {
+	net.Conn
+	lines *bufio.Reader
+}
+
+// openSocket opens a WebSocket at /chat of a host, as the user ada and through a proxy for 10.0.0.1.
+func openSocket(t *testing.T, c net.Conn, host string) socket {
+	t.Helper()
+	fmt.Fprintf(c, "GET /chat HTTP/1.1\r\nHost: %s\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"+
+		"Sec-WebSocket-Key: k\r\nX-Forwarded-For: 10.0.0.1\r\nX-Group: beta\r\n%s\r\n\r\n", host, basicHeader("ada:secret"))
+	lines := bufio.NewReader(c)
+	if res, err := http.ReadResponse(lines, nil); err != nil || res.StatusCode != http.StatusSwitchingProtocols {
+		t.Fatalf("%s: %v %v", host, res, err)
+	}
+	return socket{c, lines}
+}
+
+func (s socket) echoes() bool {
+	io.WriteString(s, "hello\n")
+	line, _ := s.lines.ReadString('\n')
+	return line == "echo hello\n"
+}
+
+// socketCase has the objects of one host before and after an edit. In them, @ stands for the name of that host.
+type socketCase struct {
+	before, after string
+	staysOpen     bool
+}
+
+// checkSockets opens a WebSocket for each case, makes all edits at once, and checks which sockets are left. closed must
+// be a case whose socket is closed. apply serves the objects, together with those that all cases share.
+func checkSockets(t *testing.T, s *site, cases map[string]socketCase, closed socketCase, apply func(string)) {
+	// Passes never overlap. So when a later edit has closed its socket, all earlier edits have had their effect.
+	const first, second = "first witness", "second witness"
+	cases[first], cases[second] = closed, closed
+
+	names := slices.Sorted(maps.Keys(cases))
+	host := func(name string) string { return fmt.Sprint("h", slices.Index(names, name)) }
+	applyEdits := func(isEdited func(name string) bool) {
+		var objects strings.Builder
+		for _, name := range names {
+			text := cases[name].before
+			if isEdited(name) {
+				text = cases[name].after
+			}
+			objects.WriteString(strings.ReplaceAll(text, "@", host(name)))
+		}
+		apply(objects.String())
+	}
+
+	applyEdits(func(string) bool { return false })
+	sockets := map[string]socket{}
+	for _, name := range names {
+		sockets[name] = openSocket(t, connect(t, s.plain), host(name))
+	}
+
+	applyEdits(func(name string) bool { return name != second })
+	expectClosed(t, sockets[first].lines)
+	applyEdits(func(string) bool { return true })
+	expectClosed(t, sockets[second].lines)
+
+	for name, c := range cases {
+		if !c.staysOpen {
+			t.Run(name, func(t *testing.T) { expectClosed(t, sockets[name].lines) })
+		} else if !sockets[name].echoes() {
+			t.Errorf("%s: the WebSocket was closed", name)
+		}
+	}
+}
+
+// usersOf is a Secret with the name of the host.
+func usersOf(passwords string) string {
+	return fmt.Sprintf("---\n{apiVersion: v1, kind: Secret, metadata: {name: @}, stringData: {auth: %q}}\n", passwords)
+}
+
+func patientSite(t *testing.T) *site {
+	return startSite(t, func(c *Config) { c.Timeouts.BackendIO = 10 * wait })
+}
+
+func TestAnEditOfAnIngressClosesTheWebSocketsThatItRefuses(t *testing.T) {
+	const (
+		local, office = "allowlist-source-range=127.0.0.0/8", "allowlist-source-range=192.0.2.0/24"
+		login         = "auth-url=http://auth.default.svc.cluster.local/"
+		ada           = "ada:{PLAIN}secret\n"
+	)
+	for _, class := range []string{"minato", "nginx"} {
+		t.Run(class, func(t *testing.T) {
+			named := func(name, path string, annotations ...string) string {
+				text := tlsIngress(name, class, "@"+path, append(annotations, "ssl-redirect=false")...)
+				return strings.ReplaceAll(text, "service: {name: "+name+",", "service: {name: app,")
+			}
+			at := func(path string, annotations ...string) string { return named("@", path, annotations...) }
+			open, password := at("/"), at("/", "auth-type=basic", "auth-secret=@")
+
+			cases := map[string]socketCase{
+				"no edit":                   {open, open, true},
+				"another setting":           {open, at("/", "proxy-body-size=1m"), true},
+				"a narrower path":           {open, at("/chat"), true},
+				"another path":              {open, at("/other"), false},
+				"an allowlist with it":      {open, at("/", local), true},
+				"an allowlist without it":   {at("/", local), at("/", office), false},
+				"a denylist":                {open, at("/", "denylist-source-range=127.0.0.1"), false},
+				"a mistake in an allowlist": {open, at("/", "allowlist-source-range=office"), false},
+				"a protected Ingress below": {open, open + named("@-chat", "/chat", office), false},
+				"an open Ingress below":     {open, open + named("@-chat", "/chat"), true},
+				"a redirect":                {open, at("/", "permanent-redirect=https://example.com"), false},
+				"only HTTPS":                {open, at("/", "force-ssl-redirect=true"), false},
+				"its password":              {open, password + usersOf(ada), true},
+				"another user":              {password + usersOf(ada), password + usersOf(ada+"bob:{PLAIN}b"), true},
+				"a changed password":        {password + usersOf(ada), password + usersOf("ada:{PLAIN}new"), false},
+				"a new login":               {open, at("/", login), false},
+				"the same login":            {at("/", login), at("/", login, "proxy-body-size=1m"), true},
+				"no login any more":         {at("/", login), open, true},
+			}
+
+			s := patientSite(t)
+			s.takeOver(nil)
+			auth, questions := countingBackend(t, http.StatusOK)
+			shared := ownClass + serviceAt("app", echoUpgrade(t)) + serviceAt("auth", auth)
+			checkSockets(t, s, cases, cases["a denylist"], func(objects string) {
+				s.apply(shared, objects)
+				eventually(t, "listening", s.Listening)
+			})
+			if questions.Load() != 2 {
+				t.Errorf("the auth server was asked %d times, want once for each of two handshakes", questions.Load())
+			}
+		})
+	}
+}
+
+func TestAnEditOfARouteClosesTheWebSocketsThatItRefuses(t *testing.T) {
+	route := func(rules string) string { return routeTo("g", "HTTPRoute", "@", rules, "@") }
+	group := func(name string) string {
+		return route("{matches: [{headers: [{name: X-Group, value: " + name + "}]}], " + refs("app") + "}")
+	}
+	protected := func(keys string) string { return route(ruleWith("/", protectedBy("@"))) + configMap("@", keys) }
+	open := route(to("app"))
+
+	cases := map[string]socketCase{
+		"its header":           {open, group("beta"), true},
+		"another header":       {group("beta"), group("staff"), false},
+		"another backend":      {open, route(to("other")), true},
+		"another Gateway":      {open, routeTo("missing", "HTTPRoute", "@", to("app"), "@"), false},
+		"a list with it":       {open, protected("allowlist-source-range: 10.0.0.0/8"), true},
+		"an edit of the list":  {protected("allowlist-source-range: 10.0.0.0/8"), protected(onlyOffice), false},
+		"a rate limit":         {open, protected(twoRequests), true},
+		"a missing protection": {open, route(ruleWith("/", protectedBy("missing"))), false},
+	}
+
+	s, target, app := patientSite(t), freeTarget(t), echoUpgrade(t)
+	shared := withParameters(gatewayAt("g", 80, target, plainListener), trustLoopback) +
+		serviceAt("app", app) + serviceAt("other", app)
+	checkSockets(t, s, cases, cases["another header"], func(objects string) { s.open(target, shared, objects) })
+}
+
+func TestAnEditOfAGatewayClosesTheWebSocketsThatItRefuses(t *testing.T) {
+	const login = "auth, http: {allowedResponseHeaders: [X-User]}"
+	for name, c := range map[string]struct{ before, after, parameters string }{
+		"a new login":             {"", listenerAuth(login), trustLoopback},
+		"another server":          {listenerAuth(login), listenerAuth("other" + login), trustLoopback},
+		"a proxy loses its trust": {listenerAuth(login), listenerAuth(login), "use-forwarded-headers: 'false'"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, target := patientSite(t), freeTarget(t)
+			auth := backend(t, func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("X-User", "ada") })
+			shared := serviceAt("app", echoUpgrade(t)) + serviceAt("auth", auth) + serviceAt("otherauth", auth) +
+				configMap("c", "allowlist-source-range: 10.0.0.0/8")
+			gateway := func(filters, parameters string) string {
+				return withParameters(gatewayAt("g", 80, target, plainListener+filters), parameters)
+			}
+
+			// The listener's login keeps no WebSocket from outliving the edits of routes.
+			protected := routeTo("g", "HTTPRoute", "@", ruleWith("/", protectedBy("c")), "@")
+			cases := map[string]socketCase{"no edit": {protected, protected, true}}
+			checkSockets(t, s, cases, socketCase{protected, routeTo("missing", "HTTPRoute", "@", to("app")), false},
+				func(objects string) { s.open(target, shared, gateway(c.before, trustLoopback), objects) })
+
+			socket := openSocket(t, connect(t, s.plain), "h1")
+			s.apply(shared, gateway(c.after, c.parameters), strings.ReplaceAll(protected, "@", "h1"))
+			expectClosed(t, socket.lines)
+		})
+	}
+}
+
+func TestAnEditClosesTheTLSConnectionsThatItRefuses(t *testing.T) {
+	w := start(t, func(c *Config) { c.Timeouts.BackendIO = 10 * wait })
+	at, trust := tlsBackend(t, "a")
+	ingress := w.change(w.serve("x", at), passing)
+	allow := func(cidr string) {
+		w.change(ingress, func(i *model.Ingress) {
+			i.EditPolicy().Access = &model.AccessControl{Allow: []netip.Prefix{netip.MustParsePrefix(cidr)}}
+		})
+	}
+	c := w.dialX(t, trust, "")
+	c.expect("a x me")
+
+	allow("127.0.0.0/8")
+	w.awaitRecheck(t)
+	io.WriteString(c, "still\n")
+	c.expect("echo still")
+
+	allow("192.0.2.0/24")
+	expectClosed(t, c.r)
+}
+
+// awaitRecheck returns when the earlier edits have closed their tunnels. Passes never overlap, so that is certain once
+// two further ones have closed a WebSocket.
+func (w *world) awaitRecheck(t *testing.T) {
+	witness := w.serve("witness", echoUpgrade(t))
+	for range 2 {
+		w.change(witness, func(*model.Ingress) {})
+		socket := openSocket(t, connect(t, w.plain), "witness")
+		w.change(witness, func(i *model.Ingress) {
+			i.EditPolicy().Access = &model.AccessControl{Deny: []netip.Prefix{netip.PrefixFrom(loopback, 8)}}
+		})
+		expectClosed(t, socket.lines)
+	}
+}
+
+func TestAnEditOfATLSRouteClosesOnlyTheConnectionsOfARemovedName(t *testing.T) {
+	certificate, _ := newCertificate(t, "x")
+	pair := &tls.Config{Certificates: []tls.Certificate{keyPair(certificate)}}
+	echo := func(c net.Conn) {
+		for lines := bufio.NewScanner(c); lines.Scan(); {
+			fmt.Fprintln(c, "echo", lines.Text())
+		}
+	}
+
+	t.Run("Passthrough", func(t *testing.T) {
+		checkTLSRoute(t, certificate, "{mode: Passthrough}", func(c net.Conn) { echo(tls.Server(c, pair)) })
+	})
+	t.Run("Terminate", func(t *testing.T) {
+		checkTLSRoute(t, certificate, "{mode: Terminate, certificateRefs: [{name: x}]}", echo)
+	})
+}
+
+func checkTLSRoute(t *testing.T, certificate *model.Certificate, mode string, echo func(net.Conn)) {
+	s, target := patientSite(t), freeTarget(t)
+	shared := secretOf(t, "x", certificate) + serviceAt("app", streams(t, echo)) +
+		gatewayAt("g", 443, target, "protocol: TLS, tls: "+mode)
+	names := []string{"kept.test", "second.test", "first.test"}
+	s.open(target, shared, routeTo("g", "TLSRoute", "r", to("app"), names...))
+
+	var sockets []socket
+	for i, name := range names {
+		c := tls.Client(connect(t, s.secure), &tls.Config{ServerName: name, InsecureSkipVerify: true})
+		sockets = append(sockets, socket{c, bufio.NewReader(c)})
+		if !sockets[i].echoes() {
+			t.Fatalf("%s does not answer", name)
+		}
+	}
+
+	for kept := 2; kept > 0; kept-- {
+		s.apply(shared, routeTo("g", "TLSRoute", "r", to("app"), names[:kept]...))
+		expectClosed(t, sockets[kept].lines)
+	}
+	if !sockets[0].echoes() {
+		t.Error("the connection of the remaining name was closed")
+	}
+}
