@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"minato/internal/model"
 )
@@ -100,6 +101,7 @@ func TestAnEditOfAnIngressClosesTheWebSocketsThatItRefuses(t *testing.T) {
 	const (
 		local, office = "allowlist-source-range=127.0.0.0/8", "allowlist-source-range=192.0.2.0/24"
 		login         = "auth-url=http://auth.default.svc.cluster.local/"
+		onlyBeta      = `configuration-snippet=if ($http_x_group != "beta") { return 403; } more_clear_input_headers X-Group;`
 		ada           = "ada:{PLAIN}secret\n"
 	)
 	for _, class := range []string{"minato", "nginx"} {
@@ -112,24 +114,25 @@ func TestAnEditOfAnIngressClosesTheWebSocketsThatItRefuses(t *testing.T) {
 			open, password := at("/"), at("/", "auth-type=basic", "auth-secret=@")
 
 			cases := map[string]socketCase{
-				"no edit":                   {open, open, true},
-				"another setting":           {open, at("/", "proxy-body-size=1m"), true},
-				"a narrower path":           {open, at("/chat"), true},
-				"another path":              {open, at("/other"), false},
-				"an allowlist with it":      {open, at("/", local), true},
-				"an allowlist without it":   {at("/", local), at("/", office), false},
-				"a denylist":                {open, at("/", "denylist-source-range=127.0.0.1"), false},
-				"a mistake in an allowlist": {open, at("/", "allowlist-source-range=office"), false},
-				"a protected Ingress below": {open, open + named("@-chat", "/chat", office), false},
-				"an open Ingress below":     {open, open + named("@-chat", "/chat"), true},
-				"a redirect":                {open, at("/", "permanent-redirect=https://example.com"), false},
-				"only HTTPS":                {open, at("/", "force-ssl-redirect=true"), false},
-				"its password":              {open, password + usersOf(ada), true},
-				"another user":              {password + usersOf(ada), password + usersOf(ada+"bob:{PLAIN}b"), true},
-				"a changed password":        {password + usersOf(ada), password + usersOf("ada:{PLAIN}new"), false},
-				"a new login":               {open, at("/", login), false},
-				"the same login":            {at("/", login), at("/", login, "proxy-body-size=1m"), true},
-				"no login any more":         {at("/", login), open, true},
+				"no edit":                         {open, open, true},
+				"another setting":                 {open, at("/", "proxy-body-size=1m"), true},
+				"a narrower path":                 {open, at("/chat"), true},
+				"another path":                    {open, at("/other"), false},
+				"an allowlist with it":            {open, at("/", local), true},
+				"an allowlist without it":         {at("/", local), at("/", office), false},
+				"a denylist":                      {open, at("/", "denylist-source-range=127.0.0.1"), false},
+				"a mistake in an allowlist":       {open, at("/", "allowlist-source-range=office"), false},
+				"a protected Ingress below":       {open, open + named("@-chat", "/chat", office), false},
+				"an open Ingress below":           {open, open + named("@-chat", "/chat"), true},
+				"a redirect":                      {open, at("/", "permanent-redirect=https://example.com"), false},
+				"only HTTPS":                      {open, at("/", "force-ssl-redirect=true"), false},
+				"its password":                    {open, password + usersOf(ada), true},
+				"another user":                    {password + usersOf(ada), password + usersOf(ada+"bob:{PLAIN}b"), true},
+				"a changed password":              {password + usersOf(ada), password + usersOf("ada:{PLAIN}new"), false},
+				"a new login":                     {open, at("/", login), false},
+				"the same login":                  {at("/", login), at("/", login, "proxy-body-size=1m"), true},
+				"a header that a snippet removes": {at("/", onlyBeta), at("/", onlyBeta, "proxy-body-size=1m"), true},
+				"no login any more":               {at("/", login), open, true},
 			}
 
 			s := patientSite(t)
@@ -275,5 +278,51 @@ func checkTLSRoute(t *testing.T, certificate *model.Certificate, mode string, ec
 	}
 	if !sockets[0].echoes() {
 		t.Error("the connection of the remaining name was closed")
+	}
+}
+
+func TestAStreamOfEventsEndsOnceItIsRefusedAndOld(t *testing.T) {
+	open := tlsIngress("app", "nginx", "x/", "ssl-redirect=false")
+	other := tlsIngress("other", "nginx", "y/")
+	for name, c := range map[string]struct {
+		after, timeout string
+		continues      bool
+	}{
+		"an allowlist":      {tlsIngress("app", "nginx", "x/", "allowlist-source-range=192.0.2.0/24"), "1ms", false},
+		"a deletion":        {strings.Replace(open, "name: app,", "name: renamed,", 1), "1ms", false},
+		"another edit":      {tlsIngress("app", "nginx", "x/", "proxy-body-size=2m"), "1ms", true},
+		"a recent deletion": {"", "240s", true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachProtocol(t, func(t *testing.T, http2 bool) {
+				edited := make(chan struct{})
+				shared := ownClass + other + serviceAt("app", backend(t, func(w http.ResponseWriter, r *http.Request) {
+					http.NewResponseController(w).Flush()
+					select {
+					case <-edited:
+						io.WriteString(w, "an event")
+					case <-r.Context().Done():
+					}
+				}))
+				s := patientSite(t)
+				s.takeOver(map[string]string{"worker-shutdown-timeout": c.timeout})
+				s.apply(shared, open)
+				eventually(t, "listening", s.Listening)
+
+				res, err := s.client(http2, nil).Get("https://x/")
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer res.Body.Close()
+				time.Sleep(time.Millisecond) // the short timeout
+				s.apply(shared, c.after)
+				close(edited)
+
+				events, err := io.ReadAll(res.Body)
+				if (err == nil) != c.continues || (len(events) > 0) != c.continues {
+					t.Errorf("got %q and the error %v", events, err)
+				}
+			})
+		})
 	}
 }

@@ -2,8 +2,10 @@ package proxy
 
 import (
 	"compress/gzip"
+	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"testing"
 
 	"minato/internal/model"
@@ -12,19 +14,44 @@ import (
 func TestInstructionsForNginxReachOnlyTheClientsOfGateways(t *testing.T) {
 	w, target := startSite(t, nil), freeTarget(t)
 	app := backend(t, func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("X-Accel-Redirect", "/internal")
+		w.Header().Set("X-Accel-Charset", "utf-8")
 		w.Header().Set("X-Pad", "kept")
 	})
 	w.apply(gatewayAt("g", 80, target, plainListener), serviceAt("a", app),
 		routeTo("g", "HTTPRoute", "r", "{"+refs("a")+"}", "x"))
 	w.await(target, true)
 	w.serve("x", app)
-	for addr, want := range map[string]string{w.plain: "", at(target): "/internal"} {
+	for addr, want := range map[string]string{w.plain: "", at(target): "utf-8"} {
 		w.plain = addr
 		res, _ := w.world.send(http.MethodGet, "http://x/")
-		if res.Header.Get("X-Accel-Redirect") != want || res.Header.Get("X-Pad") != "kept" {
-			t.Errorf("%v, want X-Accel-Redirect %q", res.Header, want)
+		if res.Header.Get("X-Accel-Charset") != want || res.Header.Get("X-Pad") != "kept" {
+			t.Errorf("%v, want X-Accel-Charset %q", res.Header, want)
 		}
+	}
+}
+
+func TestAnIngressReportsXAccelRedirectInsteadOfSendingAnEmptyFile(t *testing.T) {
+	failures := make(chan model.BackendFailure, 1)
+	w := startSite(t, func(c *Config) { c.OnBackendFailure = func(f model.BackendFailure) { failures <- f } })
+	target := freeTarget(t)
+	app := backend(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("X-Accel-Redirect", "/internal")
+		w.Header().Set("Content-Disposition", "attachment")
+	})
+	w.apply(gatewayAt("g", 80, target, plainListener), serviceAt("a", app), routeTo("g", "HTTPRoute", "r", to("a"), "x"))
+	w.await(target, true)
+	w.serve("x", app)
+
+	for addr, want := range map[string]string{w.plain: "502  ", at(target): "200 /internal attachment"} {
+		w.plain = addr
+		res, _ := w.world.send(http.MethodGet, "http://x/")
+		got := fmt.Sprint(res.StatusCode, " ", res.Header.Get("X-Accel-Redirect"), " ", res.Header.Get("Content-Disposition"))
+		if got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	if len(failures) != 1 || !strings.Contains((<-failures).Text, "X-Accel-Redirect") {
+		t.Error("no failure names the header")
 	}
 }
 

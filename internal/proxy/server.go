@@ -222,6 +222,7 @@ func New(cfg Config) (*Server, error) {
 		LoopToken:        loopToken,
 		Spool:            cfg.Spool,
 		Budget:           cfg.Budget,
+		RequestTimeout:   s.requestTimeout,
 		Tunnels:          &s.tunnels,
 		Running:          running,
 		Resolver:         dialer.Resolver,

@@ -123,7 +123,7 @@ func TestInstructionsForNginxAreRemoved(t *testing.T) {
 			expect: outcome{"header Content-Type": "text/plain"}},
 		{url: "http://app.test/", answers: answers{"web": {header: []string{"X-Accel-Redirect: /file"}, then: &answer{}}},
 			expect:  outcome{"web#2 request": "GET /file HTTP/1.1"},
-			differs: differences{"web#2 *": accel}},
+			differs: differences{"web#2 *": accel, "status": accel, "body": accel, "header *": accel}},
 	}})
 }
 

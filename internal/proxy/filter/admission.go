@@ -2,6 +2,7 @@ package filter
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -13,10 +14,10 @@ import (
 	panics "minato/internal/sys/guard"
 )
 
-// A tunnel carries no further requests, so nothing would ever apply new access control to it. After each change of the
-// routes, the proxy therefore checks the request that opened it again, and closes the tunnel if it is now refused.
+// A tunnel or a stream of events may never end, so no further request would ever meet new access control. After a
+// change of the routes, the proxy therefore checks the original request again, and ends it if it is now refused.
 
-// admission is a request for an upgrade, with the checks that it has passed.
+// admission is a request with the checks that it has passed.
 type admission struct {
 	request      *message.Request
 	clientAddr   netip.Addr
@@ -24,8 +25,13 @@ type admission struct {
 	rules        []*table.Rule // the request's rule and its guards
 }
 
-// recordAdmission copies the request, before any filter of its rule changes it.
+// recordAdmission copies the request, unless it has done so before. It must be called before a snippet changes the
+// request's headers.
 func (x *exchange) recordAdmission() {
+	if x.admission != nil {
+		return
+	}
+
 	x.admission = &admission{
 		request:      x.in.CloneHead(),
 		clientAddr:   x.clientAddr,
@@ -108,6 +114,47 @@ func (a *admission) hasPassed(checks []table.ListenerAuth) bool {
 		}
 	}
 	return true
+}
+
+// openEndedResponse is a body of unknown length, such as server-sent events. It may as well be a download, so its
+// request is checked again only after Config.RequestTimeout.
+type openEndedResponse struct {
+	message.Stream
+	x           *exchange
+	checkedPlan *route.Plan
+}
+
+var errNoLongerAllowed = errors.New("the routes no longer allow this request")
+
+// Read checks after reading, so that it returns no data that has arrived after a change.
+func (r *openEndedResponse) Read(p []byte) (int, error) {
+	n, err := r.Stream.Read(p)
+	if !r.isAllowed() {
+		return 0, errNoLongerAllowed
+	}
+	return n, err
+}
+
+func (r *openEndedResponse) isAllowed() bool {
+	x := r.x
+	plan := x.chain.Routes().Plan
+	if plan == r.checkedPlan || time.Since(x.startTime) < x.chain.RequestTimeout() {
+		return true
+	}
+
+	if !plan.SameTables(r.checkedPlan) {
+		x.recordAdmission()
+		if x.routeIsDeleted(plan) || !x.chain.recheck(x.ctx, x.admission.request, x.admission.refuse) {
+			return false
+		}
+	}
+	r.checkedPlan = plan
+	return true
+}
+
+// routeIsDeleted reports whether a newer plan lacks the Ingress or route that serves the request.
+func (x *exchange) routeIsDeleted(plan *route.Plan) bool {
+	return x.routes.Plan.HasIngressOrRoute(x.rule.Source) && !plan.HasIngressOrRoute(x.rule.Source)
 }
 
 // refusePassthrough reports whether the current routes refuse a TLS connection that was passed through.

@@ -70,12 +70,14 @@ var responseFilters = [...]func(*exchange){
 // Config holds the settings and dependencies of a Chain.
 type Config struct {
 	route.Settings
-	Ports            route.Ports    // the public ports that clients connect to
-	Routes           func() *Routes // returns the current routes
-	Class            string         // the IngressClass served at its own address; "" for the shared address
-	Resolver         *upstream.Resolver
-	LoopToken        string        // identifies this minato instance, to detect request loops
-	BodyReadTimeout  time.Duration // how long a client may pause while sending a body
+	Ports           route.Ports    // the public ports that clients connect to
+	Routes          func() *Routes // returns the current routes
+	Class           string         // the IngressClass served at its own address; "" for the shared address
+	Resolver        *upstream.Resolver
+	LoopToken       string        // identifies this minato instance, to detect request loops
+	BodyReadTimeout time.Duration // how long a client may pause while sending a body
+	// RequestTimeout returns how long a streamed response may last although the routes have come to refuse its request.
+	RequestTimeout   func() time.Duration
 	Spool            *spool.Store
 	Budget           *connlimit.Budget
 	Tunnels          *tunnel.Set

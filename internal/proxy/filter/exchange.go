@@ -58,7 +58,7 @@ type exchange struct {
 
 	runningGroup *atomic.Int64 // set while the request is counted in Config.Running
 	tunnel       *tunnel.Conn  // set once the request has become a tunnel
-	admission    *admission    // set once a request for an upgrade has its rule, or from the start in a recheck
+	admission    *admission    // set by recordAdmission, or from the start in a recheck
 
 	releaseRateLimit   func() // frees the request's slots in the rate limiters; may be nil
 	authResponseHeader message.Header
@@ -78,6 +78,7 @@ type exchange struct {
 	requestIDBuf    [32]byte
 
 	response             message.Response
+	openEnded            openEndedResponse // wraps a backend's body of unknown length
 	responseSource       responseSource
 	cause                model.ResponseCause // see recordCause
 	errorPageStatus      int                 // the status for which an error page is being fetched; 0 if none

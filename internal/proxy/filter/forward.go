@@ -170,5 +170,9 @@ func forwardToBackend(x *exchange) bool {
 	if x.upload != nil && body.Stream != nil {
 		body.Stream = &duplexResponse{Stream: body.Stream, upload: x.upload}
 	}
+	if body.Length == message.UnknownLength && body.Stream != nil {
+		x.openEnded = openEndedResponse{Stream: body.Stream, x: x, checkedPlan: x.routes.Plan}
+		body.Stream = &x.openEnded
+	}
 	return true
 }

@@ -69,10 +69,6 @@ func (x *exchange) applyRule(result table.Result) (answered bool) {
 		return x.reject(model.CauseInvalidRoute, http.StatusServiceUnavailable,
 			"This address asks for a protection that is not available here.")
 	}
-
-	if x.requestedUpgrade() != "" && x.admission == nil {
-		x.recordAdmission()
-	}
 	return false
 }
 

@@ -45,9 +45,7 @@ func (x *exchange) trackTunnel(kind tunnel.Kind, backend net.Conn, abort func())
 	chain, ctx, source := x.chain, x.ctx, x.rule.Source
 	request, refuse := x.in, refusePassthrough
 	if kind == tunnel.Upgraded {
-		if x.admission == nil { // a snippet has added the header Upgrade
-			x.recordAdmission()
-		}
+		x.recordAdmission()
 		request, refuse = x.admission.request, x.admission.refuse
 	}
 	isAllowed := func() bool { return chain.recheck(ctx, request, refuse) }
@@ -55,7 +53,7 @@ func (x *exchange) trackTunnel(kind tunnel.Kind, backend net.Conn, abort func())
 
 	// The routes may have changed while the backend was being asked.
 	switch plan := chain.Routes().Plan; {
-	case x.routes.Plan.HasIngressOrRoute(source) && !plan.HasIngressOrRoute(source):
+	case x.routeIsDeleted(plan):
 		chain.Tunnels.CloseRoute(source)
 	case !plan.SameTables(x.routes.Plan):
 		chain.Tunnels.Recheck()

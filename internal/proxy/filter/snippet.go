@@ -44,7 +44,16 @@ func applySnippetRequestHeaders(x *exchange) bool {
 	if x.policy.Snippet == nil && len(x.guards) == 0 {
 		return false
 	}
+	if !x.checkAllRules(changesRequestHeaders) {
+		return false
+	}
+
+	x.recordAdmission()
 	return x.checkAllRules(applyRuleSnippetRequestHeaders)
+}
+
+func changesRequestHeaders(x *exchange) bool {
+	return x.policy.Snippet != nil && len(x.policy.Snippet.InputHeaders) > 0
 }
 
 func applyRuleSnippetRequestHeaders(x *exchange) bool {

@@ -19,6 +19,9 @@ func (e handshakeError) Unwrap() error { return e.error }
 var errPostgresTLSRefused = errors.New(
 	"a client has asked for TLS as one of PostgreSQL, and the backend has not agreed")
 
+// ErrAccelRedirect means that a backend expects the proxy to fetch the response from another path, as nginx does.
+var ErrAccelRedirect = errors.New("the response has the header X-Accel-Redirect, which minato does not support")
+
 // StatusError is the error for a response with an unexpected HTTP status code.
 type StatusError int
 
@@ -57,6 +60,8 @@ func classifyFailure(err error) (cause model.ResponseCause, reason string) {
 		return model.CauseTLS, errPostgresTLSRefused.Error()
 	case errors.Is(err, message.ErrUnprocessed):
 		return model.CauseReset, message.ErrUnprocessed.Error()
+	case errors.Is(err, ErrAccelRedirect):
+		return model.CauseInvalidResponse, ErrAccelRedirect.Error()
 	case notTLS:
 		return model.CauseTLS, "the backend does not speak TLS"
 	case handshakeFailed:
