@@ -146,9 +146,9 @@ type wantedImage struct {
 
 // isPrivate reports whether a pod must pull an image that is present, to prove that it has access to it.
 func (p *imagePuller) isPrivate(ctx context.Context, pod *v1.Pod, image wantedImage, id string) (bool, error) {
-	granted, isOpen := p.records.lookup(image.fullName, id)
-	if isOpen {
-		return false, nil
+	granted, isOpen, err := p.records.lookup(ctx, id)
+	if isOpen || err != nil {
+		return !isOpen, err
 	}
 
 	logins, err := p.lookupLogins(ctx, pod, image.repository)

@@ -26,10 +26,11 @@ type pullLogin = credentialprovider.TrackedAuthConfig
 // pullRecords remembers who has pulled a private image, so that other pods cannot use it just because it is present. It
 // follows upstream's pullmanager, whose imports would add the API server's options and KMS to the binary.
 //
-// All files in dir are empty, so kubelets and processes can share them without a lock:
+// No file in dir is ever changed, so kubelets and processes can share them without a lock:
 //
 //	pulled/ID/GRANT    GRANT gives access to an image; one without a directory is open to all pods
-//	pulling/NAME.POD   a pod is pulling an image with a login, or will repeat a pull that a crash has cut off
+//	pulling/NAME.POD   a pod is pulling an image with a login, or will repeat a pull that a crash has cut off;
+//	                   this marker is a symbolic link to the image's name, which is thus written atomically
 type pullRecords struct {
 	dir    string
 	images internalapi.ImageManagerService
@@ -56,13 +57,43 @@ func (r pullRecords) grantsDir(imageID string) string {
 	return filepath.Join(r.dir, "pulled", recordName(imageID))
 }
 
+// imagesBeingPulled returns the IDs of the present images that a marker names. Any name of an image counts, because a
+// pod can ask for the same image by tag and by digest.
+func (r pullRecords) imagesBeingPulled(ctx context.Context) (ids []string, _ error) {
+	markers, _ := fs.Glob(os.DirFS(r.dir), "pulling/*") // the pattern is valid
+	for _, marker := range markers {
+		name, err := os.Readlink(filepath.Join(r.dir, marker))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue // the pull has just been recorded
+		}
+		if err != nil {
+			return nil, err
+		}
+
+		id, err := r.findImage(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		ids = append(ids, id)
+	}
+	return ids, nil
+}
+
 // lookup returns the grants that give access to a present image. isOpen is true if it needs none.
-func (r pullRecords) lookup(name, imageID string) (granted []string, isOpen bool) {
+func (r pullRecords) lookup(ctx context.Context, imageID string) (granted []string, isOpen bool, _ error) {
 	// Look for running pulls first, because each one ends only after it has been recorded.
-	pulling, _ := fs.Glob(os.DirFS(r.dir), "pulling/"+recordName(name)+".*") // the pattern is valid
+	beingPulled, err := r.imagesBeingPulled(ctx)
+	if err != nil {
+		return nil, false, err
+	}
+	granted, isOpen = r.readGrants(imageID, beingPulled)
+	return granted, isOpen, nil
+}
+
+func (r pullRecords) readGrants(imageID string, beingPulled []string) (granted []string, isOpen bool) {
 	entries, err := os.ReadDir(r.grantsDir(imageID))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, len(pulling) == 0
+		return nil, !slices.Contains(beingPulled, imageID)
 	}
 
 	for _, entry := range entries {
@@ -80,9 +111,13 @@ func (r pullRecords) record(
 	if err != nil {
 		return "", err
 	}
+	beingPulled, err := r.imagesBeingPulled(ctx)
+	if err != nil {
+		return "", err
+	}
 	wasOpen := map[string]bool{}
 	for _, id := range present {
-		_, wasOpen[id] = r.lookup(name, id)
+		_, wasOpen[id] = r.readGrants(id, beingPulled)
 	}
 
 	// Record that an open image is open, or overlapping pulls would see each other's markers and close it.
@@ -96,7 +131,10 @@ func (r pullRecords) record(
 
 	// The marker stays after any error in recording, and keeps the image closed.
 	marker := filepath.Join(r.dir, "pulling", recordName(name)+"."+string(pod))
-	if err := createEmptyFiles(filepath.Dir(marker), filepath.Base(marker)); err != nil {
+	if err := os.MkdirAll(filepath.Dir(marker), 0o700); err != nil {
+		return "", err
+	}
+	if err := os.Symlink(name, marker); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
 

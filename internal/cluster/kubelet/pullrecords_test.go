@@ -3,10 +3,12 @@
 package kubelet
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
 
+	internalapi "k8s.io/cri-api/pkg/apis"
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/kubernetes/pkg/credentialprovider"
 
@@ -39,8 +41,20 @@ func (h pullHistory) pull(login pullLogin, pull func() (string, error)) {
 }
 
 func (h pullHistory) isOpen() bool {
-	_, isOpen := h.lookup(recordedImage, recordedImage)
+	_, isOpen, err := h.lookup(h.t.Context(), recordedImage)
+	if err != nil {
+		h.t.Fatal(err)
+	}
 	return isOpen
+}
+
+// byAnyName is a runtime in which all names stand for recordedImage.
+type byAnyName struct {
+	internalapi.ImageManagerService
+}
+
+func (r byAnyName) ImageStatus(ctx context.Context, _ *cri.ImageSpec, verbose bool) (*cri.ImageStatusResponse, error) {
+	return r.ImageManagerService.ImageStatus(ctx, &cri.ImageSpec{Image: recordedImage}, verbose)
 }
 
 func TestOnlyAPullWithALoginThatBringsAnImageClosesIt(t *testing.T) {
@@ -72,6 +86,14 @@ func TestOnlyAPullWithALoginThatBringsAnImageClosesIt(t *testing.T) {
 				return fail()
 			})
 		}, true},
+		"asked for by digest during its pull": {func(h pullHistory) {
+			h.images = byAnyName{h.images}
+			h.pull(owner, func() (string, error) {
+				id, err := h.store()
+				h.record(t.Context(), "shop/api@sha256:1", "other pod", loginFrom("b", "wrong"), fail)
+				return id, err
+			})
+		}, false},
 		"canceled after it was stored": {func(h pullHistory) {
 			h.pull(owner, func() (string, error) { h.store(); return fail() })
 		}, false},
@@ -92,7 +114,7 @@ func TestOnlyAPullWithALoginThatBringsAnImageClosesIt(t *testing.T) {
 func TestAGrantCoversTheSecretAndThePassword(t *testing.T) {
 	h := newPullHistory(t)
 	h.pull(loginFrom("a", "first"), h.store)
-	granted, _ := h.lookup(recordedImage, recordedImage)
+	granted, _, _ := h.lookup(t.Context(), recordedImage)
 	isGranted := func(grant string) bool { return slices.Contains(granted, grant) }
 
 	for name, c := range map[string]struct {
