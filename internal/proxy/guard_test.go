@@ -178,6 +178,9 @@ func TestTheBackendGetsTheHeadersOfEveryLoginOrNoRequest(t *testing.T) {
 	login := func(answer, more string) []string {
 		return []string{"auth-url: 'http://auth.default.svc.cluster.local/?" + answer + "'", more}
 	}
+	role := func(name string) string {
+		return "nginx.ingress.kubernetes.io/configuration-snippet: 'set $role " + name + ";'"
+	}
 	const (
 		listsUser   = "auth-response-headers: X-User"
 		snippetUser = "configuration-snippet: 'auth_request_set $u $upstream_http_x_name; proxy_set_header X-User $u;'"
@@ -198,6 +201,10 @@ func TestTheBackendGetsTheHeadersOfEveryLoginOrNoRequest(t *testing.T) {
 			append(login("a=b", listsUser), "satisfy: any", "allowlist-source-range: 0.0.0.0/0"), "[ada] ["},
 		"a question about the Ingress": {login("X-User=$ingress_name", listsUser),
 			login("X-User=$ingress_name", listsUser), "400 "},
+		"a question with a snippet's variable": {login("X-User=$role", listsUser+", "+role("user")),
+			login("X-User=$role", listsUser+", "+role("admin")), "400 "},
+		"the same value in both snippets": {login("X-User=${role}COUNT", listsUser+", "+role("user")),
+			login("X-User=${role}COUNT", listsUser+", "+role("user")), "[user1] ["},
 		"a question about the namespace": {login("X-User=${namespace}COUNT", listsUser),
 			login("X-User=${namespace}COUNT", listsUser), "[default1] ["},
 		"two logins that agree":    {login("X-User=ada", listsUser), login("X-Name=ada", snippetUser), "[ada] ["},

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 
 	"minato/internal/model"
 )
@@ -106,13 +107,27 @@ func (r *Rule) expandsDifferently(other *Rule, auth *model.ExternalAuth) bool {
 	}
 
 	return slices.ContainsFunc(parts, func(part model.TemplatePart) bool {
-		if model.IsCaptureGroup(part.Variable) {
+		switch name := part.Variable; {
+		case r.ownValue(name) != other.ownValue(name):
+			return true
+		case model.IsCaptureGroup(name):
 			return r.OriginalPath != other.OriginalPath
+		case strings.HasPrefix(name, model.MapVariablePrefix): // a map can read any other variable
+			return r.Source != other.Source || r.OriginalPath != other.OriginalPath
+		case strings.HasPrefix(name, model.SetVariablePrefix): // the value is known only once the snippets have run
+			return (r.SnippetResult == nil || other.SnippetResult == nil) && r.Policy.Snippet != other.Policy.Snippet
 		}
-		a, _ := r.Variable(part.Variable)
-		b, _ := other.Variable(part.Variable)
-		return a != b
+		return false
 	})
+}
+
+// ownValue returns the value that the rule or its snippets give a variable, or "" if they give it none.
+func (r *Rule) ownValue(name string) string {
+	value, ok := r.SnippetResult.Variable(name)
+	if !ok {
+		value, _ = r.Variable(name)
+	}
+	return value
 }
 
 // SameAuthPool reports whether two rules have the same AuthPool, or none.
