@@ -50,7 +50,7 @@ type socketCase struct {
 // checkSockets opens a WebSocket for each case, makes all edits at once, and checks which sockets are left. closed must
 // be a case whose socket is closed. apply serves the objects, together with those that all cases share.
 func checkSockets(t *testing.T, s *site, cases map[string]socketCase, closed socketCase, apply func(string)) {
-	// Passes never overlap. So when a later edit has closed its socket, all earlier edits have had their effect.
+	// A socket that stays open shows no sign of its check. So wait until two passes have closed other sockets.
 	const first, second = "first witness", "second witness"
 	cases[first], cases[second] = closed, closed
 
@@ -102,6 +102,7 @@ func TestAnEditOfAnIngressClosesTheWebSocketsThatItRefuses(t *testing.T) {
 		local, office = "allowlist-source-range=127.0.0.0/8", "allowlist-source-range=192.0.2.0/24"
 		login         = "auth-url=http://auth.default.svc.cluster.local/"
 		onlyBeta      = `configuration-snippet=if ($http_x_group != "beta") { return 403; } more_clear_input_headers X-Group;`
+		fallback      = "defaultBackend: {service: {name: auth, port: {number: 80}}}, "
 		ada           = "ada:{PLAIN}secret\n"
 	)
 	for _, class := range []string{"minato", "nginx"} {
@@ -132,6 +133,10 @@ func TestAnEditOfAnIngressClosesTheWebSocketsThatItRefuses(t *testing.T) {
 				"a new login":                     {open, at("/", login), false},
 				"the same login":                  {at("/", login), at("/", login, "proxy-body-size=1m"), true},
 				"a header that a snippet removes": {at("/", onlyBeta), at("/", onlyBeta, "proxy-body-size=1m"), true},
+				"a login and a list with it":      {at("/", login), at("/", login, local), true},
+				"a login and a list without it":   {at("/", login), at("/", login, office), false},
+				"a login that it has skipped":     {at("/", login, local, "satisfy=any"), at("/", login), false},
+				"a default backend":               {open, strings.Replace(at("/other"), "rules:", fallback+"rules:", 1), false},
 				"no login any more":               {at("/", login), open, true},
 			}
 
@@ -143,8 +148,8 @@ func TestAnEditOfAnIngressClosesTheWebSocketsThatItRefuses(t *testing.T) {
 				s.apply(shared, objects)
 				eventually(t, "listening", s.Listening)
 			})
-			if questions.Load() != 2 {
-				t.Errorf("the auth server was asked %d times, want once for each of two handshakes", questions.Load())
+			if questions.Load() != 4 {
+				t.Errorf("the auth server was asked %d times, want once for each of four handshakes", questions.Load())
 			}
 		})
 	}
@@ -225,8 +230,7 @@ func TestAnEditClosesTheTLSConnectionsThatItRefuses(t *testing.T) {
 	expectClosed(t, c.r)
 }
 
-// awaitRecheck returns when the earlier edits have closed their tunnels. Passes never overlap, so that is certain once
-// two further ones have closed a WebSocket.
+// awaitRecheck returns when two further passes have each closed a WebSocket.
 func (w *world) awaitRecheck(t *testing.T) {
 	witness := w.serve("witness", echoUpgrade(t))
 	for range 2 {
@@ -239,7 +243,7 @@ func (w *world) awaitRecheck(t *testing.T) {
 	}
 }
 
-func TestAnEditOfATLSRouteClosesOnlyTheConnectionsOfARemovedName(t *testing.T) {
+func TestAnEditOfATLSRouteClosesTheConnectionsThatItRefuses(t *testing.T) {
 	certificate, _ := newCertificate(t, "x")
 	pair := &tls.Config{Certificates: []tls.Certificate{keyPair(certificate)}}
 	echo := func(c net.Conn) {
@@ -279,6 +283,10 @@ func checkTLSRoute(t *testing.T, certificate *model.Certificate, mode string, ec
 	if !sockets[0].echoes() {
 		t.Error("the connection of the remaining name was closed")
 	}
+
+	withoutGrant := "{backendRefs: [{name: app, namespace: other, port: 80}]}"
+	s.apply(shared, routeTo("g", "TLSRoute", "r", withoutGrant, names[0]))
+	expectClosed(t, sockets[0].lines)
 }
 
 func TestAStreamOfEventsEndsOnceItIsRefusedAndOld(t *testing.T) {

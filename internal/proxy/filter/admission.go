@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/route"
 	"minato/internal/route/table"
@@ -72,8 +73,9 @@ func (a *admission) refuse(x *exchange) bool {
 		return true
 	}
 
-	hasNoBackend := x.policy.StaticResponse != nil || x.policy.Redirect != nil || x.rule.IsDefaultWithoutBackend()
-	if hasNoBackend || x.checkAllRules(a.refuseAccess) {
+	isAnsweredByProxy := x.policy.StaticResponse != nil || x.policy.Redirect != nil
+	hasLostItsPath := x.rule.IsDefault && (!a.rules[0].IsDefault || x.rule.IsDefaultWithoutBackend())
+	if isAnsweredByProxy || hasLostItsPath || x.checkAllRules(a.refuseAccess) {
 		return true
 	}
 
@@ -87,27 +89,54 @@ func (a *admission) refuse(x *exchange) bool {
 // because it would see a request that no client has sent. A client whose login has changed must connect again.
 func (a *admission) refuseAccess(x *exchange) bool {
 	access := x.rule.Policy.Access
-	hasPassed := func(passed *table.Rule) bool {
-		if a.clientAddr != x.clientAddr || !passed.AtLeastAsStrict(x.rule) {
-			return false
-		}
-		return access.Basic == nil || reflect.DeepEqual(passed.Policy.Access.Basic, access.Basic)
-	}
-
 	switch {
 	case x.rule.BlocksAll():
 		return true
-	case !x.rule.RestrictsAccess() || slices.ContainsFunc(a.rules, hasPassed):
+	case access == nil || (a.clientAddr == x.clientAddr && a.hasPassedAccess(x.rule, access)):
+		return false
+	case access.External == nil:
+		return evaluateAccess(x, access) != nil
+	case !a.hasPassedAccess(x.rule, &model.AccessControl{External: access.External}):
+		return true
+	case access.SatisfyAny && access.External.Filter == nil:
 		return false
 	}
-	return access.External != nil || evaluateAccess(x, access) != nil
+
+	withoutLogin := *access
+	withoutLogin.External = nil
+	return evaluateAccess(x, &withoutLogin) != nil
 }
 
-// hasPassed reports whether the request has passed all these checks of a listener.
-func (a *admission) hasPassed(checks []table.ListenerAuth) bool {
+// hasPassedAccess reports whether the request has passed access, which is all or a part of that of rule.
+func (a *admission) hasPassedAccess(rule *table.Rule, access *model.AccessControl) bool {
+	policy := *rule.Policy
+	policy.Access = access
+
+	return slices.ContainsFunc(a.rules, func(passed *table.Rule) bool {
+		wanted := *rule
+		wanted.Policy = &policy
+		if sameAuthServer(passed, rule) {
+			wanted.AuthPool = passed.AuthPool
+		}
+		if !passed.AtLeastAsStrict(&wanted) {
+			return false
+		}
+		return access.Basic == nil || reflect.DeepEqual(passed.Policy.Access.Basic, access.Basic) // also the passwords
+	})
+}
+
+// sameAuthServer is like SameAuthPool, but ignores timeouts and certificates, which change no answer of the server.
+func sameAuthServer(a, b *table.Rule) bool {
+	poolA, poolB := a.AuthPool.OrZero(), b.AuthPool.OrZero()
+	poolA.Upstream = poolB.Upstream
+	return poolA == poolB
+}
+
+// hasPassedListener reports whether the request has passed all these checks of a listener.
+func (a *admission) hasPassedListener(checks []table.ListenerAuth) bool {
 	for _, check := range checks {
 		isSame := func(passed table.ListenerAuth) bool {
-			return reflect.DeepEqual(passed.Settings, check.Settings) && passed.Rule.SameAuthPool(check.Rule)
+			return reflect.DeepEqual(passed.Settings, check.Settings) && sameAuthServer(passed.Rule, check.Rule)
 		}
 		if !slices.ContainsFunc(a.listenerAuth, isSame) {
 			return false
@@ -170,7 +199,7 @@ func refusePassthrough(x *exchange) bool {
 	}
 
 	rule := x.routes.Plan.PassthroughRule(port, conn.ServerName)
-	if rule == nil || rule.FailsClosed() {
+	if rule == nil || rule.FailsClosed() || (x.gateway != nil && rule.BlocksAll()) || x.rejectDistrustedProxy(port) {
 		return true
 	}
 	return rule.Policy.Access != nil && checkClientAddress(x, rule.Policy.Access) != nil

@@ -14,7 +14,7 @@ import (
 // chosen, so that routes can match on the headers that the auth servers set, and never on forged ones.
 func checkListenerAuth(x *exchange, checks []table.ListenerAuth) (answered bool) {
 	if x.admission != nil {
-		return !x.admission.hasPassed(checks)
+		return !x.admission.hasPassedListener(checks)
 	}
 	x.listenerAuth = checks
 

@@ -25,20 +25,20 @@ const (
 
 // Set holds the open tunnels of a proxy. The zero value is ready to use.
 type Set struct {
-	mu           sync.Mutex
-	byRoute      map[model.ObjectRef]map[*Conn]bool
-	needsRecheck bool // Recheck was called since the last pass began
-	isRechecking bool // a pass is scheduled or running
+	mu              sync.Mutex
+	byRoute         map[model.ObjectRef]map[*Conn]bool
+	isPassScheduled bool
 }
 
 // Conn is the backend connection of a tunnel.
 type Conn struct {
 	net.Conn
-	route     model.ObjectRef
-	kind      Kind
-	abort     func()
-	isAllowed func() bool // may be nil
-	movedData atomic.Bool // since Drain last looked
+	route         model.ObjectRef
+	kind          Kind
+	abort         func()
+	isAllowed     func() bool  // may be nil
+	movedData     atomic.Bool  // since Drain last looked
+	pendingChecks atomic.Int64 // the running check, and those that passes have asked for since it began
 }
 
 func (c *Conn) Read(p []byte) (int, error) {
@@ -96,45 +96,41 @@ func (s *Set) CloseRoute(route model.ObjectRef) {
 	}
 }
 
-// recheckDelay is the pause before each pass over the tunnels. Changes in quick succession thus share one pass.
+// recheckDelay lets changes in quick succession share one pass over the tunnels.
 const recheckDelay = 250 * time.Millisecond
 
-// Recheck schedules a pass that ends the tunnels which are no longer allowed. Passes never overlap.
+// Recheck schedules a pass that ends the tunnels which are no longer allowed.
 func (s *Set) Recheck() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.needsRecheck = len(s.byRoute) > 0
-	s.scheduleLocked()
-}
-
-func (s *Set) scheduleLocked() {
-	if s.needsRecheck && !s.isRechecking {
-		s.isRechecking = true
-		time.AfterFunc(recheckDelay, s.closeRefused)
+	if len(s.byRoute) > 0 && !s.isPassScheduled {
+		s.isPassScheduled = true
+		time.AfterFunc(recheckDelay, s.startChecks)
 	}
 }
 
-// closeRefused is one pass of Recheck. It does not hold the lock during a check, which may have to verify a password.
-func (s *Set) closeRefused() {
+// startChecks checks each tunnel in a goroutine of its own, because a slow password hash must not delay other tunnels.
+func (s *Set) startChecks() {
 	s.mu.Lock()
-	s.needsRecheck = false
+	s.isPassScheduled = false
 	s.mu.Unlock()
 
-	var conns []*Conn
-	s.forEach(func(c *Conn) { conns = append(conns, c) })
-	for _, c := range conns {
-		if c.isAllowed != nil && !c.isAllowed() {
-			s.closeIfOpen(c)
+	s.forEach(func(c *Conn) {
+		if c.isAllowed != nil && c.pendingChecks.Add(1) == 1 {
+			go s.check(c)
 		}
-	}
-
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.isRechecking = false
-	s.scheduleLocked()
+	})
 }
 
-func (s *Set) closeIfOpen(c *Conn) {
+// check repeats its check of a tunnel until no further pass has asked for one meanwhile.
+func (s *Set) check(c *Conn) {
+	for c.isAllowed() {
+		if c.pendingChecks.CompareAndSwap(1, 0) {
+			return
+		}
+		c.pendingChecks.Store(1)
+	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.byRoute[c.route][c] {

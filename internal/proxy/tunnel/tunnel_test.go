@@ -3,6 +3,7 @@ package tunnel
 import (
 	"io"
 	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -54,4 +55,33 @@ func TestDrainWaitsOnlyForStreamsThatMoveData(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestASlowCheckDelaysNoOtherAndMissesNoChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var set Set
+		var isRefused atomic.Bool
+		start := time.Now()
+		add := func(checkTime time.Duration) chan time.Duration {
+			ended := make(chan time.Duration, 1)
+			set.Add(model.ObjectRef{}, Upgraded, nil, func() { ended <- time.Since(start) }, func() bool {
+				defer time.Sleep(checkTime)
+				return !isRefused.Load()
+			})
+			return ended
+		}
+		slow, fast := add(time.Minute), add(0)
+
+		set.Recheck()
+		synctest.Sleep(time.Second)
+		isRefused.Store(true)
+		set.Recheck()
+
+		if got, want := <-fast, time.Second+recheckDelay; got != want {
+			t.Errorf("the fast one ended after %v, want %v", got, want)
+		}
+		if got, want := <-slow, recheckDelay+2*time.Minute; got != want {
+			t.Errorf("the slow one ended after %v, want %v", got, want)
+		}
+	})
 }
