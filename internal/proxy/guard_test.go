@@ -221,6 +221,14 @@ func TestTheBackendGetsTheHeadersOfEveryLoginOrNoRequest(t *testing.T) {
 	}
 }
 
+func TestASnippetDoesNotMakeARuleItsOwnGuard(t *testing.T) {
+	app := backend(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Values("X-User")) })
+	s := startIngresses(t, serviceAt("app", app), serviceAt("auth", echoingQuery(t)),
+		ingressWith("all", "/", "auth-url: 'http://auth.default.svc.cluster.local/?X-User=COUNT&path=$uri'",
+			"auth-response-headers: X-User", "configuration-snippet: 'set $role user;'"))
+	begins(t, "the statuses", s.statuses("/a /a%2Fb /a;x /a%5Cb"), "200 200 200 200")
+}
+
 func TestAClientNamesItselfOnlyIfEveryLoginAllowsThat(t *testing.T) {
 	app := backend(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Values("Remote-User")) })
 	asking := func(path, allowed string) string {

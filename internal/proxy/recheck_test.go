@@ -137,7 +137,10 @@ func TestAnEditOfAnIngressClosesTheWebSocketsThatItRefuses(t *testing.T) {
 				"a login and a list without it":   {at("/", login), at("/", login, office), false},
 				"a login that it has skipped":     {at("/", login, local, "satisfy=any"), at("/", login), false},
 				"a default backend":               {open, strings.Replace(at("/other"), "rules:", fallback+"rules:", 1), false},
-				"no login any more":               {at("/", login), open, true},
+				"a longer list instead of a login": {at("/", login, local, "satisfy=any"),
+					at("/", login, local+",10.0.0.0/8", "satisfy=any"), true},
+				"no list instead of a login": {at("/", login, local, "satisfy=any"), at("/", login, office, "satisfy=any"), false},
+				"no login any more":          {at("/", login), open, true},
 			}
 
 			s := patientSite(t)
@@ -332,5 +335,38 @@ func TestAStreamOfEventsEndsOnceItIsRefusedAndOld(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// pausedConn blocks its second write, which ends a TLS 1.3 handshake, until pause has returned.
+type pausedConn struct {
+	net.Conn
+	writes int
+	pause  func()
+}
+
+func (c *pausedConn) Write(p []byte) (int, error) {
+	if c.writes++; c.writes == 2 {
+		c.pause()
+	}
+	return c.Conn.Write(p)
+}
+
+func TestAnEditDuringTheHandshakeOfATLSRouteCounts(t *testing.T) {
+	certificate, _ := newCertificate(t, "x")
+	s, target := patientSite(t), freeTarget(t)
+	shared := secretOf(t, "x", certificate) +
+		serviceAt("app", streams(t, func(c net.Conn) { io.WriteString(c, "secret") })) +
+		gatewayAt("g", 443, target, "protocol: TLS, tls: {mode: Terminate, certificateRefs: [{name: x}]}")
+	s.open(target, shared, routeTo("g", "TLSRoute", "r", to("app"), "kept.test", "removed.test"))
+
+	for name, want := range map[string]string{"kept.test": "secret", "removed.test": ""} {
+		s.apply(shared, routeTo("g", "TLSRoute", "r", to("app"), "kept.test", "removed.test"))
+		edit := func() { s.apply(shared, routeTo("g", "TLSRoute", "r", to("app"), "kept.test")) }
+		conn := &pausedConn{Conn: connect(t, s.secure), pause: edit}
+		got, _ := io.ReadAll(tls.Client(conn, &tls.Config{ServerName: name, InsecureSkipVerify: true}))
+		if string(got) != want {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"minato/internal/model"
@@ -21,6 +22,7 @@ import (
 // admission is a request with the checks that it has passed.
 type admission struct {
 	request      *message.Request
+	requestID    string // a login may have been asked with it
 	clientAddr   netip.Addr
 	listenerAuth []table.ListenerAuth
 	rules        []*table.Rule // the request's rule and its guards
@@ -35,6 +37,7 @@ func (x *exchange) recordAdmission() {
 
 	x.admission = &admission{
 		request:      x.in.CloneHead(),
+		requestID:    strings.Clone(x.cachedRequestID),
 		clientAddr:   x.clientAddr,
 		listenerAuth: x.listenerAuth,
 		rules:        x.allRules(),
@@ -69,6 +72,7 @@ func (c *Chain) recheck(ctx context.Context, in *message.Request, check func(*ex
 // refuse reports whether the current routes refuse the admitted request, which x must hold.
 func (a *admission) refuse(x *exchange) bool {
 	x.admission = a
+	x.cachedRequestID = a.requestID
 	if checkSyntax(x) || findRule(x) || requireTLSForClientCert(x) || redirectToHTTPS(x) {
 		return true
 	}
@@ -96,15 +100,17 @@ func (a *admission) refuseAccess(x *exchange) bool {
 		return false
 	case access.External == nil:
 		return evaluateAccess(x, access) != nil
-	case !a.hasPassedAccess(x.rule, &model.AccessControl{External: access.External}):
-		return true
-	case access.SatisfyAny && access.External.Filter == nil:
-		return false
 	}
 
+	isLoggedIn := a.hasPassedAccess(x.rule, &model.AccessControl{External: access.External})
 	withoutLogin := *access
 	withoutLogin.External = nil
-	return evaluateAccess(x, &withoutLogin) != nil
+	if !access.SatisfyAny || access.External.Filter != nil {
+		return !isLoggedIn || evaluateAccess(x, &withoutLogin) != nil
+	}
+
+	onlyLoginAdmits := len(access.Allow) == 0 && access.Basic == nil
+	return !isLoggedIn && (onlyLoginAdmits || evaluateAccess(x, &withoutLogin) != nil)
 }
 
 // hasPassedAccess reports whether the request has passed access, which is all or a part of that of rule.

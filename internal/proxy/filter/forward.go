@@ -161,6 +161,9 @@ func forwardToBackend(x *exchange) bool {
 	if err := x.call.RoundTrip(x.ctx, x.pool, &x.out, &x.response); err != nil {
 		return x.handleBackendError(err)
 	}
+	if x.gateway == nil && x.response.Header.Get("X-Accel-Redirect") != "" { // nginx would fetch the content
+		return x.handleBackendError(upstream.ErrAccelRedirect)
+	}
 	if isServerError(x.response.Status) {
 		x.recordCause(model.CauseBackendError)
 	}

@@ -1,13 +1,11 @@
 package filter
 
 import (
-	"net/http"
 	"slices"
 	"strings"
 
 	"minato/internal/model"
 	"minato/internal/proxy/message"
-	"minato/internal/proxy/upstream"
 	"minato/internal/route"
 	"minato/internal/route/table"
 )
@@ -35,17 +33,7 @@ func adaptResponseAsNginx(x *exchange) {
 		if x.nginxClass != nil {
 			hidden = nginxHiddenHeaders
 		}
-		isRedirect := false
-		*h = slices.DeleteFunc(*h, func(f message.Field) bool {
-			isHidden := hidden.Has(f.Name)
-			isRedirect = isRedirect || (isHidden && f.Is("X-Accel-Redirect"))
-			return isHidden
-		})
-		if isRedirect { // the backend has left out the content, which nginx would fetch from another location
-			x.reportFailure(x.pool.DisplayName(), upstream.ErrAccelRedirect)
-			x.reject(model.CauseInvalidResponse, http.StatusBadGateway, "The backend's answer has no content.")
-			return
-		}
+		*h = slices.DeleteFunc(*h, func(f message.Field) bool { return hidden.Has(f.Name) })
 
 		opts := &x.policy.ProxyOptions
 		if opts.Location != nil || opts.CookieDomain != nil || opts.CookiePath != nil {

@@ -57,6 +57,12 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.
 		opts.IdleTimeout = backend.Pool.Upstream.ReadTimeout
 	}
 
+	// rule is as old as the ClientHello, and a client can delay the rest of its handshake.
+	if refusePassthrough(x) {
+		x.dropConnection(model.CauseDenied, http.StatusForbidden)
+		return
+	}
+
 	pool := x.routes.Pools.Get(poolName)
 	x.backendID = pool.BackendID()
 	backendConn, err := x.call.Connect(ctx, pool, opts)

@@ -121,10 +121,15 @@ func (r *Rule) expandsDifferently(other *Rule, auth *model.ExternalAuth) bool {
 	})
 }
 
-// ownValue returns the value that the rule or its snippets give a variable, or "" if they give it none.
+// ownValue returns the value that the rule or its snippets give a variable. It is "" if they give it none, as when it
+// comes from the request's path.
 func (r *Rule) ownValue(name string) string {
+	result := cmp.Or(r.SnippetResult, &emptySnippetResult)
+	isFromPath := (model.IsCaptureGroup(name) && result.groupsFromPath) ||
+		((name == "uri" || name == "document_uri") && !result.PathRewritten)
+
 	value, ok := r.SnippetResult.Variable(name)
-	if !ok {
+	if !ok || isFromPath {
 		value, _ = r.Variable(name)
 	}
 	return value
