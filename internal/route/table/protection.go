@@ -125,8 +125,7 @@ func (r *Rule) expandsDifferently(other *Rule, auth *model.ExternalAuth) bool {
 // comes from the request's path.
 func (r *Rule) ownValue(name string) string {
 	result := cmp.Or(r.SnippetResult, &emptySnippetResult)
-	isFromPath := (model.IsCaptureGroup(name) && result.groupsFromPath) ||
-		((name == "uri" || name == "document_uri") && !result.PathRewritten)
+	isFromPath := result.isPathVariable(name) && !result.PathRewritten
 
 	value, ok := r.SnippetResult.Variable(name)
 	if !ok || isFromPath {

@@ -293,7 +293,7 @@ func (r *snippetRunner) setResponse(vars Variables, status int, location, body m
 }
 
 // isPathVariable reports whether a variable holds a part of the path, and has therefore been unescaped.
-func (r *snippetRunner) isPathVariable(name string) bool {
+func (r *SnippetResult) isPathVariable(name string) bool {
 	return name == "uri" || name == "document_uri" || (model.IsCaptureGroup(name) && r.groupsFromPath)
 }
 
