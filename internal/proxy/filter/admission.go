@@ -55,12 +55,7 @@ func (x *exchange) allRules() []*table.Rule {
 // recheck runs check in an exchange that sends no response, and reports whether the request has passed.
 func (c *Chain) recheck(ctx context.Context, in *message.Request, check func(*exchange) (refused bool)) bool {
 	x := newExchange(c)
-	x.ctx = ctx
-	x.in = in
-	x.startTime = time.Now()
-	x.routes = c.Routes()
-	x.policy = emptyPolicy
-	x.gateway = in.Conn.Gateway
+	x.setRequest(ctx, in)
 
 	refused := true
 	if failure := panics.Run(func() { refused = identifyClient(x) || check(x) }); failure != nil {

@@ -110,14 +110,19 @@ func (c *Chain) beginExchange(ctx context.Context, in *message.Request, responde
 	c.Metrics.BeginRequest(in.Conn.Gateway != nil)
 
 	x := c.exchangePool.Get().(*exchange)
+	x.setRequest(ctx, in)
+	x.responder = responder
+	return x
+}
+
+// setRequest prepares an empty exchange for the filters, with the current routes.
+func (x *exchange) setRequest(ctx context.Context, in *message.Request) {
 	x.ctx = ctx
 	x.in = in
-	x.responder = responder
 	x.startTime = time.Now()
-	x.routes = c.Routes()
+	x.routes = x.chain.Routes()
 	x.policy = emptyPolicy
 	x.gateway = in.Conn.Gateway
-	return x
 }
 
 // finish releases the request's resources, records it in the access log and metrics, and returns x to the pool.
