@@ -122,8 +122,9 @@ func TestInstructionsForNginxAreRemoved(t *testing.T) {
 		{url: "http://app.test/", answers: answers{"web": withHeader("X-Accel-Charset: utf-8")},
 			expect: outcome{"header Content-Type": "text/plain"}},
 		{url: "http://app.test/", answers: answers{"web": {header: []string{"X-Accel-Redirect: /file"}, then: &answer{}}},
-			expect:  outcome{"web#2 request": "GET /file HTTP/1.1"},
-			differs: differences{"web#2 *": accel, "status": accel, "body": accel, "header *": accel}},
+			expect: outcome{"web#2 request": "GET /file HTTP/1.1"},
+			differs: differences{"web#2 *": accel, "status": accel, "body": accel, "header Content-Length": accel,
+				"header Content-Type": accel, "header X-Content-Type-Options": accel}},
 	}})
 }
 
