@@ -199,7 +199,7 @@ func TestAnEditOfAGatewayClosesTheWebSocketsThatItRefuses(t *testing.T) {
 				return withParameters(gatewayAt("g", 80, target, plainListener+filters), parameters)
 			}
 
-			// The listener's login keeps no WebSocket from outliving the edits of routes.
+			// While the listener is unchanged, an edit of another route leaves the WebSocket open.
 			protected := routeTo("g", "HTTPRoute", "@", ruleWith("/", protectedBy("c")), "@")
 			cases := map[string]socketCase{"no edit": {protected, protected, true}}
 			checkSockets(t, s, cases, socketCase{protected, routeTo("missing", "HTTPRoute", "@", to("app")), false},

@@ -74,7 +74,7 @@ func suites(top string) ([]suite, error) {
 		{"other projects' charts", targets("test-installs")},
 		{"random changes, kills and power cuts",
 			append(targets("stress", "stress-connections"), tests("stress-instance", stresses)...)},
-		{"the race detector for all unit tests, and for the cluster", targets("test-race")},
+		{"the race detector for the cluster", targets("test-race")},
 		{"fuzzing", tests("fuzz", fuzzers)},
 	}, errors.Join(errKubeadm, errSettings, errGuests, errStresses, errFuzzers)
 }

@@ -48,7 +48,7 @@ func (h pullHistory) isOpen() bool {
 	return isOpen
 }
 
-// byAnyName is a runtime in which all names stand for recordedImage.
+// byAnyName is an image service that resolves every tag and digest to recordedImage.
 type byAnyName struct {
 	internalapi.ImageManagerService
 }
