@@ -100,6 +100,75 @@ func TestTheAgentSucceedsKubeProxy(t *testing.T) {
 	}
 }
 
+// minato's rules take precedence, so beside a running kube-proxy they must not outlive the agent.
+func TestAnAgentThatStopsLeavesTheNodeToARunningKubeProxy(t *testing.T) {
+	t.Parallel()
+	addRules := func(w *world) {
+		netnstest.Run(w.t, w.node, "iptables-nft", "-t", "nat", "-N", "KUBE-SVC-WEB")
+		netnstest.Run(w.t, w.node, "iptables-nft", "-t", "nat", "-A", "OUTPUT", "-d", "10.96.0.1", "-p", "tcp",
+			"-j", "DNAT", "--to-destination", two+":8080")
+	}
+	openPort := func(w *world) {
+		l, err := w.node.Listen(w.t.Context(), "tcp", "127.0.0.1:10249")
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		server := &http.Server{Handler: http.HandlerFunc(func(out http.ResponseWriter, _ *http.Request) {
+			_, _ = io.WriteString(out, "iptables")
+		})}
+		w.t.Cleanup(func() { server.Close() })
+		go server.Serve(l)
+	}
+	addPod := func(w *world) {
+		w.api.Set(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "kube-proxy-abcde"},
+			Spec: corev1.PodSpec{NodeName: "node1"}, Status: corev1.PodStatus{Phase: corev1.PodRunning}})
+	}
+
+	for name, c := range map[string]struct {
+		kubeProxy []func(*world)
+		want      string // minato sends connections to one, and kube-proxy to two
+	}{
+		"kube-proxy has its port":            {[]func(*world){addRules, openPort}, two},
+		"the agent has kube-proxy's port":    {[]func(*world){addRules, addPod}, two},
+		"kube-proxy has only left its rules": {[]func(*world){addRules}, one},
+		"kube-proxy has no rules yet":        {[]func(*world){openPort, addPod}, one},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t)
+			w.endpoints(one)
+			for _, setUp := range c.kubeProxy {
+				setUp(w)
+			}
+			end := w.start()
+			w.eventually(one)
+			await(t, w.started)
+
+			w.stopAPI() // an uninstall deletes the agent's permissions first
+			end(unix.SIGTERM)
+			if got := netnstest.MustEcho(t, w.node, "tcp", vip).Name; got != c.want {
+				t.Errorf("%s answers, want %s", got, c.want)
+			}
+		})
+	}
+}
+
+func TestAnAgentWithoutTheProxyRemovesTheRulesOfItsPredecessor(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.endpoints(one)
+	w.start()
+	w.eventually(one)
+
+	w.run("--node-name=node1", "--components=dns")
+	await(t, func() error {
+		if tables := netnstest.Run(t, w.node, "nft", "list", "tables"); tables != "" {
+			return fmt.Errorf("these tables are left: %s", tables)
+		}
+		return nil
+	})
+}
+
 func TestKubeProxysSettingsAreDefaultsAndOutliveIt(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

@@ -19,13 +19,8 @@ import (
 // canceled first. If the rules appear during the wait, it waits one more interval, because kube-proxy writes the rules
 // of each IP family separately.
 func WaitForRules(ctx context.Context, ns netns.NS) error {
-	var ready bool
-	check := func(conn *nfnl.Conn) (err error) {
-		ready, err = hasServiceRules(conn)
-		return err
-	}
-
-	if err := doInNamespace(ns, check); err != nil || ready {
+	ready, err := HasServiceRules(ns)
+	if err != nil || ready {
 		return err
 	}
 
@@ -41,15 +36,23 @@ func WaitForRules(ctx context.Context, ns netns.NS) error {
 			return nil
 		}
 
-		if err := doInNamespace(ns, check); err != nil {
+		if ready, err = HasServiceRules(ns); err != nil {
 			return err
 		}
 	}
 }
 
-// hasServiceRules reports whether kube-proxy, in any mode, has rules for at least one Service. Every cluster has the
+// HasServiceRules reports whether kube-proxy, in any mode, has rules for at least one Service. Every cluster has the
 // "kubernetes" Service. The base chains are not enough: kube-proxy creates them first, and may need minutes to add the
 // Services of a large cluster.
+func HasServiceRules(ns netns.NS) (found bool, err error) {
+	err = doInNamespace(ns, func(conn *nfnl.Conn) (err error) {
+		found, err = hasServiceRules(conn)
+		return err
+	})
+	return found, err
+}
+
 func hasServiceRules(conn *nfnl.Conn) (bool, error) {
 	// iptables mode.
 	tables, err := listIPTables(conn)

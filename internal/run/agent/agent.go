@@ -10,7 +10,8 @@
 //	savedstate.go    state saved on disk for the next agent
 //	replace.go       handover from an old agent to a new one on the same node
 //	initialsync.go   tracks the initial sync with the API server
-//	kubeproxy.go     adopts kube-proxy's settings, and detects its leftover rules
+//	kubeproxy.go     adopts kube-proxy's settings, detects its leftover rules, and hands the node back to it
+//	cleanup.go       removes the agent's rules
 //	ranges.go        validates Service ranges, so that they cannot cut off the cluster
 //	nodewatch.go     decides whether to watch all Nodes, only the local one, or the controller's node list
 //	startupprobe.go  the startup probe
@@ -32,13 +33,7 @@ import (
 
 	"minato/internal/apply"
 	"minato/internal/apply/status"
-	"minato/internal/dataplane/firewall"
-	"minato/internal/dataplane/nftables/kernel"
-	"minato/internal/dataplane/reset"
-	"minato/internal/loadbalancer/announce/dsr"
 	"minato/internal/loadbalancer/announce/heartbeat"
-	"minato/internal/loadbalancer/announce/pass"
-	"minato/internal/loadbalancer/announce/relay"
 	"minato/internal/model"
 	"minato/internal/node"
 	"minato/internal/proxy/spool"
@@ -52,7 +47,6 @@ import (
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/heap"
-	"minato/internal/sys/netns"
 	"minato/internal/sys/wake"
 )
 
@@ -118,6 +112,7 @@ type agent struct {
 	heartbeatSource    apply.Source         // provides snapshots that include heartbeat state
 	serviceLayer       *node.Node
 	isLeader           atomic.Bool
+	hasKubeProxyPod    atomic.Bool                 // as last seen by watchKubeProxyLeftovers
 	ingressPorts       atomic.Pointer[route.Ports] // as last seen by onIngressPortsChange
 	targetPortsChanged wake.Signal                 // the HTTP proxy has opened or closed a port
 }
@@ -224,6 +219,9 @@ func (a *agent) start() (err error) {
 	if components.Proxy {
 		a.saveKubeProxyConfig()
 		a.Run("leftovers", a.watchKubeProxyLeftovers)
+		a.OnClose(a.yieldToKubeProxy)
+	} else if err := removeProxyRules(a.Context()); err != nil {
+		a.Log.Warn("cannot remove the Service rules of an earlier agent", "error", err)
 	}
 
 	self := model.Node{Name: a.NodeName}
@@ -415,23 +413,4 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 
 	err = a.Wait(cfg.handoverSocket(), a.serviceLayer.WaitForSocketsClosed)
 	return sockets.HasSuccessor(), err
-}
-
-// Cleanup removes everything that agents have left in nftables and iptables.
-func Cleanup(ctx context.Context) error {
-	dataplane, err := kernel.Open(kernel.Config{})
-	if err != nil {
-		return err
-	}
-	defer dataplane.Close()
-
-	var host netns.NS
-	return errors.Join(
-		reset.RemoveTables(host, dataplane),
-		reset.RemoveInherited(host, dataplane),
-		dataplane.Remove(ctx),
-		relay.RemoveRules(host, dataplane.Commit),
-		dsr.RemoveRules(host, dataplane.Commit),
-		pass.RemoveRules(host, dataplane.Commit),
-		firewall.Remove(ctx, host))
 }

@@ -168,7 +168,15 @@ func (a *agent) watchKubeProxyLeftovers(ctx context.Context) error {
 			continue
 		}
 
+		// Look for the pod too, because kube-proxy may be running without the ports that DetectRunning probes. If the
+		// API does not answer, as during an uninstall, the last answer stands.
 		leftovers, err := kubeproxy.FindLeftovers(netns.NS{})
+		if len(leftovers) > 0 {
+			if hasPod, err := kube.HasKubeProxyPod(ctx, a.api.Client, a.NodeName); err == nil {
+				a.hasKubeProxyPod.Store(hasPod)
+			}
+		}
+
 		wait = longInterval
 		switch {
 		case err != nil:
@@ -178,12 +186,33 @@ func (a *agent) watchKubeProxyLeftovers(ctx context.Context) error {
 		case !suspected:
 			suspected = true
 			wait = shortInterval
-		// Look for the pod too, because kube-proxy may be running without the ports that DetectRunning probes.
-		case !warned && !kube.HasKubeProxyPod(ctx, a.api.Client, a.NodeName):
+		case !warned && !a.hasKubeProxyPod.Load():
 			warned = true
 			a.api.RecordNodeWarning(a.NodeName, "KubeProxyLeftovers", fmt.Sprintf("kube-proxy no longer answers on this node, "+
 				"and has left rules that send connections to outdated endpoints (%s); remove them with "+
 				"minato-agent --cleanup-kube-proxy", strings.Join(leftovers, ", ")))
 		}
+	}
+}
+
+// yieldToKubeProxy removes the agent's Service rules if it stops without a successor while kube-proxy serves the node,
+// as when minato is uninstalled without a switch. It must run while the agent holds the node lock.
+func (a *agent) yieldToKubeProxy() {
+	if a.sockets.HasSuccessor() || errors.As(a.Err(), new(restartError)) {
+		return
+	}
+
+	ctx := context.WithoutCancel(a.Context())
+	hasRules, err := kubeproxy.HasServiceRules(netns.NS{})
+	if err != nil || !hasRules {
+		return
+	}
+	if !a.hasKubeProxyPod.Load() && kubeproxy.DetectRunning(ctx, netns.NS{}) == "" {
+		return
+	}
+
+	a.Log.Info("kube-proxy runs on this node, so the agent removes its Service rules")
+	if err := removeProxyRules(ctx); err != nil {
+		a.Log.Warn("cannot remove the Service rules; run minato-agent --cleanup", "error", err)
 	}
 }

@@ -19,7 +19,7 @@ func (c Config) handoverSocket() string { return filepath.Join(c.StateDir, "hand
 // pollInterval is how often the agent rechecks conditions that it cannot watch, such as the node lock.
 const pollInterval = 200 * time.Millisecond
 
-// Run runs the agent until ctx is done. The kernel rules keep working after it returns; Cleanup removes them.
+// Run runs the agent until ctx is done. The kernel rules keep working after it returns, unless kube-proxy runs.
 //
 // During a rolling update, the new agent takes over the old agent's sockets once its initial sync is complete. The old
 // agent then stands by, and resumes if the new one exits. It does not exit itself, because Kubernetes would restart its
