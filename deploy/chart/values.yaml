@@ -8,7 +8,8 @@ image:
 
 clusterDomain: "" # default: the domain in kubeadm-config, or cluster.local
 
-# Refuse `helm uninstall` while minato is the only Service proxy or DNS server. Needs Kubernetes 1.30.
+# Refuse `helm uninstall` while minato is the only Service proxy or DNS server, and the deletion of objects that minato
+# has taken over. Needs Kubernetes 1.30.
 uninstallGuard: true
 
 # The DaemonSet minato-agent (hostNetwork). It replaces kube-proxy and MetalLB's speakers.

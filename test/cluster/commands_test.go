@@ -21,6 +21,14 @@ func TestFiveCommands(t *testing.T) {
 	c.startWeb(t)
 	services := c.ways(t, "web", clusterIP, nodePort)
 
+	c.losslessly(t, "install, and uninstall without a switch", services, func() {
+		c.installChart(t)
+		c.awaitPods(t, time.Time{})
+		c.helm(t, "uninstall", "minato", "--namespace=minato-system")
+		c.Kubectl(t, "wait", "--for=delete", "pods", "--all", "--namespace=minato-system", "--timeout=3m")
+	})
+	c.expectNoTables(t)
+
 	c.losslessly(t, "check, install, switch and verify", services, func() {
 		c.minato(t, "migrate", "cluster")
 		c.installChart(t)
@@ -28,6 +36,7 @@ func TestFiveCommands(t *testing.T) {
 		c.minato(t, "verify")
 	})
 	c.expectAlone(t)
+	c.expectInUse(t, "--namespace=kube-system", "service/kube-dns", "configmap/coredns", "configmap/kube-proxy")
 	c.expectNoSecrets(t, "minato-system")
 	c.crashWorkloads(t, services)
 	c.losslessly(t, "go back", services, func() {
@@ -138,6 +147,17 @@ func (c *Cluster) expectAlone(t *testing.T) {
 		rules := n.Run(t, "sh", "-ec", "iptables-save; ip6tables-save; nft list tables 2>/dev/null")
 		if strings.Contains(rules, "KUBE-SVC-") || strings.Contains(rules, "kube-proxy") {
 			t.Errorf("%s still has rules of kube-proxy:\n%s", n.Name, rules)
+		}
+	}
+}
+
+// expectInUse checks that the API refuses to delete each of the objects.
+func (c *Cluster) expectInUse(t *testing.T, namespaceFlag string, objects ...string) {
+	t.Helper()
+	for _, object := range objects {
+		_, err := c.Outside.Try(c.kubectl("delete", "--dry-run=server", namespaceFlag, object)...)
+		if err == nil || !strings.Contains(err.Error(), "remove its label minato.io/in-use") {
+			t.Errorf("deleting %s gives the error %v", object, err)
 		}
 	}
 }

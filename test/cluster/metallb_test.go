@@ -46,6 +46,8 @@ func TestMetalLB(t *testing.T) {
 	}
 	c.Kubectl(t, "label", "--namespace=metallb-system", "bgppeers.v1beta1.metallb.io/router", "edited=yes")
 	c.Kubectl(t, "label", "--namespace=metallb-system", "ipaddresspool/routed", "edited=yes")
+	c.expectInUse(t, "--namespace=metallb-system", "namespace/metallb-system", "crd/ipaddresspools.metallb.io",
+		"crd/bgppeers.metallb.io")
 	c.expectNewAddress(t, "by-minato", "10.200.0.2")
 
 	c.withRoutes(t, client, func() { c.minato(t, "migrate", "cluster", "--revert=loadbalancer") })

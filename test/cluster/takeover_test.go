@@ -141,6 +141,8 @@ func (c *Cluster) expectMoved(t *testing.T, addresses map[string]string) {
 		}
 	}
 
+	c.expectInUse(t, "--namespace=ingress-nginx", "ingressclass/nginx")
+
 	const stranger = "172.30.0.8"
 	c.Outside.Run(t, "ip", "address", "add", stranger+"/24", "dev", "eth0")
 	c.Outside.Run(t, "curl", "-sf", "-m", "10", "--interface", stranger, c.Nodes[0].Addr+nodePort)

@@ -142,7 +142,7 @@ func TestAnInterruptedMoveRemembersWhichSessionsWereUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRack(t)
 		r.set(func() { r.refused["n2 minato"] = true })
-		r.killedAt(Switch, 5)
+		r.killedAt(Switch, 6)
 		if got := r.state()["sessions"]; got != "MetalLB  MetalLB" {
 			t.Fatalf("the sessions are %q", got)
 		}

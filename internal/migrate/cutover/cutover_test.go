@@ -74,7 +74,7 @@ func TestSwitchAndRevert(t *testing.T) {
 			t.Errorf("verified %q, want %q", w.verified, want)
 		}
 		if after["serving"] != switched || strings.Contains(after["rules"], kubeProxy) || w.created[kubeProxy] != 3 ||
-			after["Service kube-dns"] != before["Service kube-dns"] ||
+			strings.Replace(after["Service kube-dns"], inUseLabel+":true", "", 1) != before["Service kube-dns"] ||
 			!strings.Contains(after["ConfigMap kubeadm-config"],
 				`dns:\n  disabled: true\n  imageTag: v1.12.1 # ours\nproxy: {disabled: true}`) {
 			t.Errorf("after the switch, and %d pods of kube-proxy: %v", w.created[kubeProxy], after)

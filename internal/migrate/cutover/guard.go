@@ -19,9 +19,14 @@ func (u migrationUnit) guardBindingName() string {
 	return "minato-serves-" + strings.ReplaceAll(u.String(), " ", "-")
 }
 
-// addUninstallGuard blocks `helm uninstall` while minato serves a unit. A switch works without the block, so it is only
-// a warning if the user lacks the permission or the cluster lacks the API, as Kubernetes 1.29 does.
+// addUninstallGuard blocks `helm uninstall`, and the deletion of the objects that minato needs, while minato serves a
+// unit. A switch works without the block, so it is only a warning if the user lacks the permission or the cluster lacks
+// the API, as Kubernetes 1.29 does.
 func (j journal) addUninstallGuard(ctx context.Context, unit migrationUnit) error {
+	if err := (inUseMarker{env: j.env, inUse: true}).markObjects(ctx, unit); err != nil {
+		return err
+	}
+
 	api := j.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings()
 	binding := &admissionv1.ValidatingAdmissionPolicyBinding{ObjectMeta: metav1.ObjectMeta{Name: unit.guardBindingName()}}
 	err := createOrPatch(ctx, j.env, api, binding, func(b *admissionv1.ValidatingAdmissionPolicyBinding) {
@@ -35,9 +40,13 @@ func (j journal) addUninstallGuard(ctx context.Context, unit migrationUnit) erro
 	return err
 }
 
-// removeUninstallGuard lifts a unit's block on `helm uninstall`. It also deletes the policy binding NAME.chart, which
-// the Helm chart creates if an older release of minato did the switch.
+// removeUninstallGuard undoes addUninstallGuard. It also deletes the policy binding NAME.chart, which the Helm chart
+// creates if an older release of minato did the switch.
 func (j journal) removeUninstallGuard(ctx context.Context, unit migrationUnit) error {
+	if err := (inUseMarker{env: j.env}).markObjects(ctx, unit); err != nil {
+		return err
+	}
+
 	api := j.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings()
 	name := unit.guardBindingName()
 	err := j.retry(ctx, "delete "+name, func() error {

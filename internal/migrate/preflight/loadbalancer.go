@@ -87,7 +87,7 @@ func checkMetalLB(c *checker, speaker *appsv1.DaemonSet) {
 		advice = `to remove it, see "Remove MetalLB" in docs/migrate/metallb.md`
 	}
 	if speaker.Spec.Template.Labels[NameLabel] != "" { // installed by Helm, whose chart includes the CRDs as templates
-		advice += ". `helm uninstall` deletes the pools too"
+		advice += ". `helm uninstall` deletes the pools too, unless a switch protects them"
 	}
 	c.addFinding(Note, LoadBalancer, "metallb", text, advice)
 
