@@ -139,17 +139,26 @@ func TestASuccessorKeepsTheRoutesWithGracefulRestart(t *testing.T) {
 	}
 }
 
-func TestARenamedPeerKeepsTheRoutesWithGracefulRestart(t *testing.T) {
-	forEachRouter(t, func(s *site, kind router.Kind) {
-		s.session.GracefulRestart = true
-		s.start(kind)
-		lost := s.watchKernel()
-		s.peer.Name, s.ad.Communities = "renamed", []uint32{1<<16 | 2}
-		s.apply()
-		if s.router.AwaitRoutes(plain + " 1:2"); lost() {
-			s.t.Error("the router's kernel has lost the route")
-		}
-	})
+func TestARenamedPeerKeepsTheRoutes(t *testing.T) {
+	t.Parallel()
+	for _, gracefulRestart := range []bool{false, true} {
+		t.Run(fmt.Sprint("graceful restart ", gracefulRestart), func(t *testing.T) {
+			forEachRouter(t, func(s *site, kind router.Kind) {
+				s.session.GracefulRestart = gracefulRestart
+				s.start(kind)
+				lost := s.watchKernel()
+				s.peer.Name, s.ad.Communities = "renamed", []uint32{1<<16 | 2}
+				s.apply()
+				if s.router.AwaitRoutes(plain + " 1:2"); lost() {
+					s.t.Error("the router's kernel has lost the route")
+				}
+
+				s.services = nil
+				s.apply()
+				s.router.AwaitRoutes()
+			})
+		})
+	}
 }
 
 func TestWhatStaysWhenTheProcessEnds(t *testing.T) {

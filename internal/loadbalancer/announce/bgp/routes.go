@@ -84,6 +84,26 @@ func (s *routeSet) setPlanned(addr netip.Addr, next []announce.Route, canDrain f
 	return startedDraining
 }
 
+// renamePeer changes the peer's name in all routes. It does not call onChange, because the peer's table stays the same.
+func (s *routeSet) renamePeer(from, to string) {
+	rename := func(route *announce.Route) {
+		if route.Peer == from {
+			route.Peer = to
+		}
+	}
+
+	for _, routes := range s.planned {
+		for i := range routes {
+			rename(&routes[i])
+		}
+	}
+	for _, routes := range s.draining {
+		for i := range routes {
+			rename(&routes[i].Route)
+		}
+	}
+}
+
 // expireDraining withdraws the draining routes whose drainPeriod has ended.
 func (s *routeSet) expireDraining(now time.Time) {
 	for addr := range s.draining {

@@ -38,7 +38,6 @@ const (
 // the peer are fixed for its lifetime; the others can be updated.
 type session struct {
 	cfg                *Config
-	peerName           string
 	settings           model.BGPSession // the settings at the time the session was created
 	table              *peerTable
 	ctx                context.Context
@@ -64,7 +63,6 @@ func newSession(cfg *Config, listeners *bfd.Listeners, peer model.BGPPeer) *sess
 	ctx, cancel := context.WithCancelCause(context.Background())
 	s := &session{
 		cfg:                cfg,
-		peerName:           peer.Name,
 		settings:           peer.Session,
 		table:              newPeerTable(),
 		ctx:                ctx,
@@ -91,6 +89,7 @@ func (s *session) updatePeer(peer model.BGPPeer) {
 	s.mu.Lock()
 	old := s.peer.Session
 	s.peer = peer
+	s.status.Peer = peer.Name
 	s.needsReset = peer.Session.WithoutLocalTimers() != s.settings.WithoutLocalTimers()
 	s.mu.Unlock()
 
@@ -101,6 +100,11 @@ func (s *session) updatePeer(peer model.BGPPeer) {
 		s.table.updated.Notify() // wakes the connection, which then adjusts its keepalive timer
 	}
 	s.bfd.setProfile(peer.BFD)
+}
+
+// hasSameEnds reports whether a BGPPeer connects the same two addresses as this session.
+func (s *session) hasSameEnds(peer model.BGPPeer) bool {
+	return peer.Session.Remote() == s.settings.Remote() && peer.Session.Source == s.settings.Source
 }
 
 // currentPeer returns the latest BGPPeer, and whether applying its settings requires a new session.
@@ -349,9 +353,9 @@ func (s *session) reportStatus() {
 	s.lastReported = msg + current.Reason
 
 	if current.Reason == "" {
-		s.cfg.Log.Info(msg, "peer", s.peerName, "address", current.Address)
+		s.cfg.Log.Info(msg, "peer", peer.Name, "address", current.Address)
 	} else {
-		s.cfg.Log.Warn(msg, "peer", s.peerName, "address", current.Address, "error", current.Reason)
+		s.cfg.Log.Warn(msg, "peer", peer.Name, "address", current.Address, "error", current.Reason)
 	}
 	s.cfg.OnSessionChange(peer.Object, current)
 }

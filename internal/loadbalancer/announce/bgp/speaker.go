@@ -168,6 +168,7 @@ func (s *Speaker) advertisePending(held func(model.ServiceName) bool) {
 // New routes stay pending until Publish. The caller must hold s.mu.
 func (s *Speaker) updatePlan(next *model.Snapshot) {
 	s.peers = announce.NodeBGPPeers(next, s.cfg.Node)
+	s.followRenamedPeers()
 	s.stopOutdatedSessions(withoutResetLock)
 
 	// Without peers, use an empty plan. It costs nothing to compute, and removes all routes.
@@ -225,6 +226,25 @@ func (s *Speaker) commitTables() {
 	}
 }
 
+// followRenamedPeers gives the session of a removed BGPPeer to a new one that connects to the same router, so that a
+// rename counts as an edit. The caller must hold s.mu.
+func (s *Speaker) followRenamedPeers() {
+	for name, session := range s.sessions {
+		if slices.ContainsFunc(s.peers, func(peer model.BGPPeer) bool { return peer.Name == name }) {
+			continue
+		}
+
+		i := slices.IndexFunc(s.peers, func(peer model.BGPPeer) bool {
+			return s.sessions[peer.Name] == nil && session.hasSameEnds(peer)
+		})
+		if i >= 0 {
+			delete(s.sessions, name)
+			s.sessions[s.peers[i].Name] = session
+			s.routes.renamePeer(name, s.peers[i].Name)
+		}
+	}
+}
+
 // stopOutdatedSessions stops the sessions whose peer was removed, or whose negotiated settings have changed. If
 // resetting a session would withdraw routes, the reset is postponed until this node holds the reset lock. The caller
 // must hold s.mu.
@@ -238,11 +258,11 @@ func (s *Speaker) stopOutdatedSessions(hasResetLock bool) {
 		}
 
 		switch {
-		case s.hasGracefulReplacement(session) && (session.peerKeepsRoutes.Load() || removed):
-			// With graceful restart, the router keeps the routes until the replacement session is up.
-			s.stopSession(session, stopRestart)
 		case removed:
-			s.stopSession(session, stopDeconfigured)
+			s.stopSession(name, stopDeconfigured)
+		case s.peers[i].Session.GracefulRestart && session.hasSameEnds(s.peers[i]) && session.peerKeepsRoutes.Load():
+			// With graceful restart, the router keeps the routes until the replacement session is up.
+			s.stopSession(name, stopRestart)
 		case !hasResetLock && s.cfg.AcquireResetLock != nil && session.currentStatus().Up:
 			// Keep the old session running until runRollingReset gets the lock.
 			session.updatePeer(s.peers[i])
@@ -251,21 +271,9 @@ func (s *Speaker) stopOutdatedSessions(hasResetLock bool) {
 				go s.runRollingReset()
 			}
 		default:
-			s.stopSession(session, stopReconfigured)
+			s.stopSession(name, stopReconfigured)
 		}
 	}
-}
-
-// hasGracefulReplacement reports whether a BGPPeer with graceful restart is about to open a new session between the
-// same two addresses as old. That BGPPeer may have a different name. The caller must hold s.mu.
-func (s *Speaker) hasGracefulReplacement(old *session) bool {
-	return slices.ContainsFunc(s.peers, func(peer model.BGPPeer) bool {
-		getsNewSession := peer.Name == old.peerName || s.sessions[peer.Name] == nil
-		return getsNewSession &&
-			peer.Session.GracefulRestart &&
-			peer.Session.Remote() == old.settings.Remote() &&
-			peer.Session.Source == old.settings.Source
-	})
 }
 
 // startSessions starts a session for every peer that has none. The caller must hold s.mu.
@@ -294,9 +302,10 @@ func (s *Speaker) startSessions() {
 }
 
 // stopSession tells a session to stop, without waiting for it. The caller must hold s.mu.
-func (s *Speaker) stopSession(session *session, reason stopReason) {
+func (s *Speaker) stopSession(peerName string, reason stopReason) {
+	session := s.sessions[peerName]
 	session.stop(reason)
-	delete(s.sessions, session.peerName)
+	delete(s.sessions, peerName)
 	s.stoppingSessions = append(s.stoppingSessions, session)
 }
 
@@ -314,8 +323,8 @@ func (s *Speaker) setSuspended(flag *bool, suspended bool, reason stopReason) {
 		return
 	}
 
-	for _, session := range s.sessions {
-		s.stopSession(session, reason)
+	for name := range s.sessions {
+		s.stopSession(name, reason)
 	}
 	stopping := slices.Clone(s.stoppingSessions)
 	s.mu.Unlock()
