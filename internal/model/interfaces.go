@@ -43,3 +43,14 @@ func (l *LANInterfaces) DownInterface(addr netip.Addr, allowed []string) (name s
 	}
 	return name
 }
+
+// HasInterfaceFor reports whether the node has one of the allowed interfaces or, if allowed is nil, an interface whose
+// subnet contains addr. l may be nil.
+func (l *LANInterfaces) HasInterfaceFor(addr netip.Addr, allowed []string) bool {
+	return l != nil && slices.ContainsFunc(*l, func(iface LANInterface) bool {
+		if allowed != nil {
+			return slices.Contains(allowed, iface.Name)
+		}
+		return PrefixesContain(iface.Networks, addr)
+	})
+}

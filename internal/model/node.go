@@ -113,7 +113,7 @@ func (n *Node) IsLocal(addr netip.Addr) bool {
 type Peer struct {
 	NodeName    string
 	State       PeerState
-	Interfaces  *LANInterfaces // normally nil; set once all agents know that an interface is down
+	Interfaces  *LANInterfaces // nil if the agent does not report them
 	SupportsDSR bool           // other nodes may forward direct server return traffic to this node
 	// ElectionV2 is true if the agent supports the second version of the election of announcing nodes. That version adds
 	// rules for shared IPs, and for nodes without a local pod.
@@ -121,6 +121,9 @@ type Peer struct {
 	// SeenAllPeers is true if the agent has received heartbeats from every other agent, and all running agents support
 	// ElectionV2.
 	SeenAllPeers bool
+	// ComparesInterfaces is true if the agent always reports its interfaces, and prefers announcers that have an interface
+	// for the address.
+	ComparesInterfaces bool
 }
 
 // PeerState is the health of an agent. It decides whether the agent may announce addresses.

@@ -70,6 +70,30 @@ func TestAnAddressLeavesALinkWithoutCarrier(t *testing.T) {
 	reachedAt(first)
 }
 
+func TestAnAddressIsAnnouncedByTheNodeInItsSubnet(t *testing.T) {
+	t.Parallel()
+	for _, attached := range []int{1, 2} { // the hash alone prefers one of the two
+		t.Run(lanNode(attached), func(t *testing.T) {
+			t.Parallel()
+			c := newInstallation(t, 2)
+			pools := "address-pools: [{name: lan, protocol: layer2, addresses: [198.51.100.192/27]}]"
+			c.api.Set(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "metallb-system", Name: "config"},
+				Data: map[string]string{"config": pools}}, balancerAt(lanAddress))
+			client := netnstest.NewNamespace(t, "client")
+			netnstest.AddVethPair(t, c.nodes[attached].node, "eth1", "198.51.100.1/24", client, "eth0", "198.51.100.9/24")
+			for i := range c.nodes {
+				c.startAgent(i, fmt.Sprint("agent-", i))
+			}
+
+			c.expect("status", 0, "default/web "+lanNode(attached)+"$", "!heartbeats")
+			await(t, func() error {
+				_, err := netnstest.EchoWithShortTimeout(client, "tcp", lanAddress+":80")
+				return err
+			})
+		})
+	}
+}
+
 // balancerAt returns the Service web, with an address that minato has given.
 func balancerAt(addr string) *corev1.Service {
 	return &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"},

@@ -75,11 +75,12 @@ func (p *Pod) Faults() []ComponentError {
 type Heartbeat struct {
 	Node       string               `json:"node"`
 	State      string               `json:"state"`
-	Interfaces *model.LANInterfaces `json:"links,omitempty"` // nil unless a LAN interface is down
+	Interfaces *model.LANInterfaces `json:"links,omitempty"`
 	// These flags affect which node is elected to announce an address. model.Peer explains each.
-	SupportsDSR  bool `json:"spreads,omitempty"`
-	ElectionV2   bool `json:"electionV2,omitempty"`
-	SeenAllPeers bool `json:"heardAll,omitempty"`
+	SupportsDSR        bool `json:"spreads,omitempty"`
+	ElectionV2         bool `json:"electionV2,omitempty"`
+	SeenAllPeers       bool `json:"heardAll,omitempty"`
+	ComparesInterfaces bool `json:"comparesLinks,omitempty"`
 }
 
 // The states of a Heartbeat.
@@ -103,12 +104,13 @@ var heartbeatStateByPeerState = [...]string{
 func HeartbeatsFromPeers(peers []model.Peer) (heartbeats []Heartbeat) {
 	for _, p := range peers {
 		heartbeats = append(heartbeats, Heartbeat{
-			Node:         p.NodeName,
-			State:        heartbeatStateByPeerState[p.State],
-			Interfaces:   p.Interfaces,
-			SupportsDSR:  p.SupportsDSR,
-			ElectionV2:   p.ElectionV2,
-			SeenAllPeers: p.SeenAllPeers,
+			Node:               p.NodeName,
+			State:              heartbeatStateByPeerState[p.State],
+			Interfaces:         p.Interfaces,
+			SupportsDSR:        p.SupportsDSR,
+			ElectionV2:         p.ElectionV2,
+			SeenAllPeers:       p.SeenAllPeers,
+			ComparesInterfaces: p.ComparesInterfaces,
 		})
 	}
 	return heartbeats
@@ -120,12 +122,13 @@ func PeersFromHeartbeats(heartbeats []Heartbeat) (peers []model.Peer) {
 	for _, h := range heartbeats {
 		if i := slices.Index(heartbeatStateByPeerState[:], h.State); i >= 0 {
 			peers = append(peers, model.Peer{
-				NodeName:     h.Node,
-				State:        model.PeerState(i),
-				Interfaces:   h.Interfaces,
-				SupportsDSR:  h.SupportsDSR,
-				ElectionV2:   h.ElectionV2,
-				SeenAllPeers: h.SeenAllPeers,
+				NodeName:           h.Node,
+				State:              model.PeerState(i),
+				Interfaces:         h.Interfaces,
+				SupportsDSR:        h.SupportsDSR,
+				ElectionV2:         h.ElectionV2,
+				SeenAllPeers:       h.SeenAllPeers,
+				ComparesInterfaces: h.ComparesInterfaces,
 			})
 		}
 	}

@@ -59,6 +59,7 @@ const (
 	OtherSubnet                                 // the node is on another subnet, so it cannot be reached by MAC address
 	OtherServiceHasPrecedence                   // the address is shared, and the node lacks an older Service's pods
 	AgentsTooOld                                // announcing from a node without a pod needs up-to-date agents
+	NoInterface                                 // another node has an interface for the address, and this one has none
 )
 
 var reasonTexts = [...]string{
@@ -89,6 +90,7 @@ var reasonTexts = [...]string{
 	OtherSubnet:               "the node is on another subnet",
 	OtherServiceHasPrecedence: "the address is shared, and an older Service has no ready endpoint here",
 	AgentsTooOld:              "it has no pod, and may announce without one only if all agents are up to date and heard",
+	NoInterface:               "it has no interface in the subnet of this address, or none that the L2Advertisement lists",
 }
 
 func (r Reason) String() string { return reasonTexts[r] }

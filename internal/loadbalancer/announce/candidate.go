@@ -11,6 +11,7 @@ type cluster struct {
 	*model.Snapshot
 	numNonExcludedNodes int  // the number of nodes without the exclude-from-external-load-balancers label
 	useElectionV2       bool // all agents support the election rules in sharing.go and edge.go
+	comparesInterfaces  bool // all live agents have model.Peer.ComparesInterfaces
 }
 
 // withChanges returns a copy of c that is updated to the given snapshot.
@@ -27,6 +28,9 @@ func (c cluster) withChanges(snapshot *model.Snapshot, changes model.Changes) cl
 
 	if changes.PeersChanged {
 		c.useElectionV2 = allSupportElectionV2(snapshot.Peers)
+		c.comparesInterfaces = !slices.ContainsFunc(snapshot.Peers, func(peer model.Peer) bool {
+			return peer.State < model.PeerDead && !peer.ComparesInterfaces
+		})
 	}
 	return c
 }

@@ -14,9 +14,10 @@ import (
 // the nodes with local endpoints, and a shortlist of the best-scoring nodes overall.
 type election struct {
 	*eligibility
-	hashSuffix     string // appended to the node name before hashing
-	advertisements []model.L2Advertisement
-	useElectionV2  bool // see allSupportElectionV2
+	hashSuffix         string // appended to the node name before hashing
+	advertisements     []model.L2Advertisement
+	useElectionV2      bool // see allSupportElectionV2
+	comparesInterfaces bool // see cluster
 
 	shortlist      *shortlist // nil if only nodes with local endpoints can serve the address
 	winner         score      // zero if no node can announce the address
@@ -28,7 +29,10 @@ type score struct {
 	node string
 	// noCarrier is true if the node's interface for the address is down. Such a node wins only if no other node can, and
 	// its agent then reports the problem.
-	noCarrier    bool
+	noCarrier bool
+	// noInterface is true if the node is not known to have an interface for the address. Such a node loses to those that
+	// have one. It is not ruled out, because a pool may be routed to the nodes.
+	noInterface  bool
 	serviceRanks serviceRanks
 	rank         rank
 	l2Permission
@@ -38,6 +42,7 @@ type score struct {
 func (s score) compare(other score) int {
 	return cmp.Or(
 		model.CompareBool(s.noCarrier, other.noCarrier),
+		model.CompareBool(s.noInterface, other.noInterface),
 		cmp.Compare(s.serviceRanks, other.serviceRanks),
 		cmp.Compare(s.rank, other.rank),
 		cmp.Compare(other.preferenceWeight, s.preferenceWeight), // a higher preference is better
@@ -66,6 +71,7 @@ func (e *election) scoreNode(cand candidate) (score, Reason) {
 		s.rank = rankReadyDemoted
 	}
 	s.noCarrier = cand.lanInterfaces.DownInterface(e.addr, s.interfaces) != ""
+	s.noInterface = e.comparesInterfaces && !cand.lanInterfaces.HasInterfaceFor(e.addr, s.interfaces)
 
 	// Hash "node#address", as MetalLB does. The buffer avoids an allocation.
 	var buf [128]byte
@@ -111,6 +117,8 @@ func (e *election) explainNode(c cluster, node *model.Node) (nodeRank rank, reas
 	switch {
 	case s.noCarrier && node.Name != e.winner.node:
 		return s.rank, NoCarrier, true
+	case s.noInterface && !e.winner.noInterface:
+		return s.rank, NoInterface, true
 	case s.rank == e.winner.rank && s.serviceRanks == e.winner.serviceRanks:
 		return s.rank, NotElected, true // the node has lost only by its preference weight or its hash
 	case s.rank >= rankDelegatedPortsOnly && e.winner.rank < rankDelegatedPortsOnly:
@@ -128,10 +136,11 @@ func (e *election) explainNode(c cluster, node *model.Node) (nodeRank rank, reas
 // valid. previous may be nil.
 func (r *planRound) newElection(elig *eligibility, ads []model.L2Advertisement, previous *Announcement) *election {
 	e := &election{
-		eligibility:    elig,
-		hashSuffix:     "#" + elig.addr.String(),
-		advertisements: ads,
-		useElectionV2:  r.useElectionV2,
+		eligibility:        elig,
+		hashSuffix:         "#" + elig.addr.String(),
+		advertisements:     ads,
+		useElectionV2:      r.useElectionV2,
+		comparesInterfaces: r.comparesInterfaces,
 	}
 
 	if e.servedByAnyNode {

@@ -62,7 +62,8 @@ func newPlanRound(previous cluster, snapshot *model.Snapshot, changes model.Chan
 	r.replanAll = previous.Snapshot == nil ||
 		previous.AgentsKnown() != snapshot.AgentsKnown() ||
 		(previous.numNonExcludedNodes == 0) != (r.numNonExcludedNodes == 0) ||
-		previous.useElectionV2 != r.useElectionV2
+		previous.useElectionV2 != r.useElectionV2 ||
+		previous.comparesInterfaces != r.comparesInterfaces
 	if r.replanAll {
 		return r
 	}

@@ -37,6 +37,7 @@ func (h *Heartbeat) fillCapabilities(peers []model.Peer, members []Member) {
 		peers[i].SupportsDSR = number&dsrBit != 0
 		peers[i].ElectionV2 = number&electionV2Bit != 0
 		peers[i].SeenAllPeers = number&seenAllPeersBit != 0
+		peers[i].ComparesInterfaces = number&interfacesBit != 0
 	}
 }
 

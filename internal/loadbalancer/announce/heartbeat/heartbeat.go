@@ -34,7 +34,7 @@
 //	1 to 253 the sender's name
 //	32       HMAC-SHA256 of all preceding bytes, with the key that all agents share
 //
-// While one of the sender's interfaces is down, the version is 3, and the name is followed by a zero byte and
+// If the sender announces addresses, the version is 3, and the name is followed by a zero byte and
 // model.LANInterfaces as JSON. Older agents would discard such a message, so it is only sent to agents that support it.
 //
 // The messages of package observer have version 4. The name is followed by a zero byte, the kind, a byte of flags, and
@@ -46,6 +46,7 @@
 //	bit 62  supports direct server return
 //	bit 61  supports the second version of the election (package announce)
 //	bit 60  has seen bit 61 from all agents
+//	bit 59  prefers announcers that have an interface for the address
 //
 // Message numbers must increase, so a sender that clears a bit starts a new session.
 //
@@ -159,7 +160,7 @@ type Heartbeat struct {
 	observation      *observation            // nil unless the cluster uses observers
 
 	localLinks linkDebouncer
-	sentLinks  linkReport            // the interface state that is sent; zero if any live peer is too old for it
+	sentLinks  linkReport            // the interface state that is sent for it
 	peerLinks  map[string]linkReport // keyed by member name
 }
 
@@ -170,7 +171,7 @@ func New(cfg Config) *Heartbeat {
 		signer:           newSigner(cfg.Key),
 		now:              time.Now,
 		sessionID:        newSessionID(),
-		lastSentSequence: linkReportsBit | electionV2Bit,
+		lastSentSequence: linkReportsBit | electionV2Bit | interfacesBit,
 		replayGuards:     map[string]*replayGuard{},
 		peerLinks:        map[string]linkReport{},
 		refusedPackets: prometheus.NewCounterVec(prometheus.CounterOpts{

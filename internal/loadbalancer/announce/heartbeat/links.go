@@ -14,17 +14,17 @@ import (
 // maxLinkReportLen limits an encoded linkReport, in bytes, so that a heartbeat fits into the minimum MTU of IPv6.
 const maxLinkReportLen = 900
 
-// linkReport holds the state of a node's interfaces, both decoded and as it is sent in a message. It is zero while no
-// interface is down.
+// linkReport holds the state of a node's interfaces, both decoded and as it is sent in a message. It is zero if
+// the node has none.
 type linkReport struct {
 	encoded string
 	links   *model.LANInterfaces
 }
 
-// encodeLinks encodes the interfaces as JSON, or returns "" if none is down. If the result would exceed
+// encodeLinks encodes the interfaces as JSON, or returns "" if there are none. If the result would exceed
 // maxLinkReportLen, the least important interfaces are omitted.
 func encodeLinks(links model.LANInterfaces) string {
-	if !slices.ContainsFunc(links, func(link model.LANInterface) bool { return link.Down }) {
+	if len(links) == 0 {
 		return ""
 	}
 
@@ -121,7 +121,7 @@ func (d *linkDebouncer) currentReport(now time.Time) linkReport {
 	return d.report
 }
 
-// SetLinks sets the state of this node's interfaces. Heartbeats include that state while any interface is down.
+// SetLinks sets the state of this node's interfaces, which heartbeats include.
 func (h *Heartbeat) SetLinks(links model.LANInterfaces) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -131,25 +131,13 @@ func (h *Heartbeat) SetLinks(links model.LANInterfaces) {
 // fillInterfaces sets the Interfaces of every live peer from its last report. It also updates h.sentLinks, this agent's
 // own report. The caller must hold h.mu.
 func (h *Heartbeat) fillInterfaces(peers []model.Peer) {
-	var selfIndex, numAlive, numSupporting int
+	h.sentLinks = h.localLinks.currentReport(h.now())
 	for i, peer := range peers {
 		switch {
 		case peer.NodeName == h.cfg.Self.Name:
-			selfIndex = i
+			peers[i].Interfaces = h.sentLinks.links
 		case peer.State < model.PeerDead:
 			peers[i].Interfaces = h.peerLinks[peer.NodeName].links
-			numAlive++
-			if supportsLinkReports(h.replayGuardFor(peer.NodeName).lastSequence) {
-				numSupporting++
-			}
 		}
 	}
-
-	// Report this node's interfaces only if all live peers understand such reports. Otherwise this node would give up
-	// addresses that an older agent, unaware of the down interface, would not take over.
-	h.sentLinks = linkReport{}
-	if numAlive > 0 && numSupporting == numAlive {
-		h.sentLinks = h.localLinks.currentReport(h.now())
-	}
-	peers[selfIndex].Interfaces = h.sentLinks.links
 }

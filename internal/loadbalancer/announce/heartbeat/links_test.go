@@ -19,13 +19,13 @@ func (p postbox) WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error) {
 	return len(b), nil
 }
 
-func TestLinksAreSentOnlyWhileNoOlderAgentIsHeard(t *testing.T) {
+func TestLinksAreSentToAgentsThatUnderstandThemAndRecoverLate(t *testing.T) {
 	at := func(i byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, i}) }
 	all := []Member{{Name: "self", Addr: at(1)}, {Name: "new", Addr: at(2)}, {Name: "old", Addr: at(3)}}
 	h, now, out := New(Config{Self: all[0], Members: func() []Member { return all }}), time.Now(), postbox{}
 	h.now, h.detector = func() time.Time { return now }, newDetector("self", "", now)
 	numbers := map[string]uint64{"new": linkReportsBit}
-	expect := func(when string, during time.Duration, versions string, heard ...Member) {
+	expect := func(when string, during time.Duration, versions string, down bool, heard ...Member) {
 		t.Helper()
 		for range during / heartbeatInterval {
 			now = now.Add(heartbeatInterval)
@@ -38,18 +38,18 @@ func TestLinksAreSentOnlyWhileNoOlderAgentIsHeard(t *testing.T) {
 			h.runRound(new(net.UDPConn), out)
 		}
 		got, own := fmt.Sprint(out[at(2)][4], out[at(3)][4]), h.lastReported.Peers[len(h.lastReported.Peers)-1]
-		if got != versions || (own.Interfaces != nil) != (got == "3 2") {
+		if got != versions || (*own.Interfaces)[0].Down != down {
 			t.Errorf("%s, the versions are %s, want %s; the agent itself goes by %v", when, got, versions, own.Interfaces)
 		}
 	}
 	h.SetLinks(model.LANInterfaces{{Name: "eth1", Down: true}})
-	expect("alone", heartbeatInterval, "2 2")
-	expect("beside an older agent", heartbeatInterval, "2 2", all[1:]...)
-	expect("without it", time.Second, "3 2", all[1])
+	expect("alone", heartbeatInterval, "2 2", true)
+	expect("beside an older agent", heartbeatInterval, "3 2", true, all[1:]...)
+	expect("without it", time.Second, "3 2", true, all[1])
 	h.SetLinks(model.LANInterfaces{{Name: "eth1"}})
-	expect("just after the link is back", recoveryDelay/2, "3 2", all[1])
+	expect("just after the link is back", recoveryDelay/2, "3 2", true, all[1])
 	h.SetLinks(model.LANInterfaces{{Name: "eth1"}, {Name: "eth2"}})
-	expect("later, although another link has come", recoveryDelay/2, "2 2", all[1])
+	expect("later, although another link has come", recoveryDelay/2, "3 2", false, all[1])
 }
 
 func TestAMessageWithManyLinksKeepsTheOneThatIsDown(t *testing.T) {

@@ -50,6 +50,7 @@ const (
 	dsrBit          = 1 << 62 // other nodes may forward packets to the sender by DSR
 	electionV2Bit   = 1 << 61 // the sender supports the newer election rules of package announce
 	seenAllPeersBit = 1 << 60 // the sender has seen electionV2Bit from all agents
+	interfacesBit   = 1 << 59 // see model.Peer.ComparesInterfaces
 )
 
 // supportsLinkReports reports whether a heartbeat's sequence number says that its sender understands link reports.
