@@ -34,14 +34,19 @@ type CloseReason string
 const (
 	CloseDrainTimeout CloseReason = "drain_timeout"
 	CloseDeadNode     CloseReason = "dead_node"
+	CloseRouteRemoved CloseReason = "route_removed"
 )
 
 // Description returns the reason as a clause that starts with "because", for use in messages.
 func (r CloseReason) Description() string {
-	if r == CloseDeadNode {
+	switch r {
+	case CloseDeadNode:
 		return "because the backend's node is dead"
+	case CloseRouteRemoved:
+		return "because the TCPRoute was removed"
+	default:
+		return "because of " + DrainAnnotation
 	}
-	return "because of " + DrainAnnotation
 }
 
 // ScheduledClose says when and why the connections to a backend will be closed. The zero value leaves them open.

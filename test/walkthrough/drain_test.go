@@ -3,11 +3,14 @@
 package walkthrough
 
 import (
+	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -109,4 +112,34 @@ func TestOnlyADeadNodeEndsConnectionsByDefault(t *testing.T) {
 	c.MoveLabel(t)
 	c.KillNode(t, func() { minato("node kill node3") })
 	awaitMatches(t, w, "flows svc/plain/db", 100, `ended .* because the backend's node is dead`)
+}
+
+const tcpRouteToWeb = `{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge},
+ spec: {gatewayClassName: minato, listeners: [{name: tcp, port: 8000, protocol: TCP}]}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: TCPRoute, metadata: {name: web},
+ spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]}]}}`
+
+func TestDeletingATCPRouteOrItsGatewayResetsItsConnections(t *testing.T) {
+	long(t)
+	w := world.Start(t, world.Config{Up: []string{"--nodes", "2"}, Images: []string{"nginx"}})
+	w.Kubectl(t, "run", "web", "--image=nginx", "--port=80", "--expose")
+
+	for _, object := range []string{"tcproute/web", "gateway/edge"} {
+		w.Kubectl(t, "apply", "-f", manifestWriter(t)(tcpRouteToWeb))
+		var conn net.Conn
+		world.Eventually(t, podTime, func() (err error) {
+			ip := w.Kubectl(t, "get", "gateway", "edge", "-o", "jsonpath={.status.addresses[0].value}")
+			conn, err = w.Host.DialContext(t.Context(), "tcp", net.JoinHostPort(strings.TrimSpace(ip), "8000"))
+			return err
+		})
+		defer conn.Close()
+
+		// nginx waits a minute for a request, and then closes the connection without a reset.
+		w.Kubectl(t, "delete", object)
+		_ = conn.SetDeadline(time.Now().Add(50 * time.Second))
+		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+			t.Errorf("after the deletion of %s, the idle client gets %v", object, err)
+		}
+	}
 }

@@ -1,23 +1,26 @@
-// Package drain decides when to close an open connection: after the drain timeout of its Service, or when the node of
-// its backend has failed. It does no I/O and reads no clock. Package drainer carries out its decisions.
+// Package drain decides when to close an open connection: after the drain timeout of its Service, when the node of its
+// backend has failed, or when its TCPRoute is gone. It does no I/O and reads no clock. Package drainer carries out its
+// decisions.
 package drain
 
 import (
 	"cmp"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
 	"minato/internal/model"
 )
 
-// Timers decides when to close open connections, both in the kernel and in the HTTP proxy. There are three rules:
+// Timers decides when to close open connections, both in the kernel and in the HTTP proxy. There are four rules:
 //
 //   - With model.DrainAnnotation, connections are closed once their backend has been inactive for that long.
 //   - TCP connections are closed if their backend is not serving and its node is confirmed dead, which means that both
 //     the heartbeats and the Kubernetes API report the node as failed.
 //   - UDP and SCTP flows are closed if their backend's node has missed heartbeats for model.StallGracePeriod, and
 //     another backend is ready.
+//   - The connections of a TCPRoute are closed RouteGracePeriod after their port has lost its last route.
 //
 // Each timer starts when Timers first sees its cause, so restarting the process never shortens one. The caller provides
 // the current time. Timers is not safe for concurrent use.
@@ -29,6 +32,7 @@ type Timers struct {
 	services map[model.ServiceName]*serviceState
 	// routeServices holds the Services that forward to other Services, for a TCPRoute or UDPRoute.
 	routeServices map[model.ServiceName]bool
+	removedRoutes removedRoutes
 	nextClose     model.ScheduledClose // the next timer to expire, or an earlier one that was since stopped
 }
 
@@ -41,6 +45,7 @@ func NewTimers(keepDeadNodeConns bool) *Timers {
 		suspectNodes:      suspectNodes{},
 		services:          map[model.ServiceName]*serviceState{},
 		routeServices:     map[model.ServiceName]bool{},
+		removedRoutes:     removedRoutes{},
 	}
 }
 
@@ -54,6 +59,9 @@ func (t *Timers) Update(next *model.Snapshot, now time.Time) {
 	for _, change := range changes.Services {
 		t.updateService(change, next.Node, now)
 	}
+
+	t.removedRoutes.update(changes.Services, now)
+	t.scheduleRemovedRoutes()
 
 	if suspectsChanged {
 		t.scheduleAll()
@@ -114,6 +122,13 @@ func (t *Timers) scheduleAll() {
 	t.nextClose = model.ScheduledClose{}
 	for name, state := range t.services {
 		t.scheduleService(name, state)
+	}
+	t.scheduleRemovedRoutes()
+}
+
+func (t *Timers) scheduleRemovedRoutes() {
+	for _, route := range t.removedRoutes {
+		t.nextClose = t.nextClose.Earlier(route.scheduledClose())
 	}
 }
 
@@ -203,6 +218,13 @@ func (t *Timers) DueServices(
 			}
 		}
 	}
+
+	for _, route := range t.removedRoutes {
+		name := route.service
+		if route.scheduledClose().IsDue(now) && !held(name) && admit(name.Namespace) {
+			due[name] = route.withFrontend(cmp.Or(due[name], t.snapshot.Service(name)))
+		}
+	}
 	return due
 }
 
@@ -221,6 +243,10 @@ func (t *Timers) MarkSwept(services map[model.ServiceName]*model.Service, cutoff
 			state.newFrontends = nil
 		}
 	}
+
+	maps.DeleteFunc(t.removedRoutes, func(_ netip.AddrPort, route removedRoute) bool {
+		return services[route.service] != nil && route.scheduledClose().IsDue(cutoff)
+	})
 	t.scheduleAll()
 }
 
@@ -242,7 +268,7 @@ func (t *Timers) ScheduledClose(conn model.Connection) model.ScheduledClose {
 	if t.routeServices[conn.Service] {
 		scheduled = scheduled.Earlier(t.closeTimeForRoute(conn))
 	}
-	return scheduled
+	return scheduled.Earlier(t.removedRoutes.closeTime(conn))
 }
 
 // PredatesService reports whether a connection is certainly older than the Service that now has its ClusterIP. That is

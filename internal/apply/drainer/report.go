@@ -149,9 +149,10 @@ func newClosedCounter() *prometheus.CounterVec {
 		Help: "Connections that minato has ended because their backend is gone.",
 	}, []string{"reason"})
 
-	// Export both series from the start, because increase() needs an initial zero.
+	// Export all series from the start, because increase() needs an initial zero.
 	counter.WithLabelValues(string(model.CloseDrainTimeout))
 	counter.WithLabelValues(string(model.CloseDeadNode))
+	counter.WithLabelValues(string(model.CloseRouteRemoved))
 	return counter
 }
 

@@ -1,0 +1,97 @@
+package drain
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"minato/internal/model"
+)
+
+// RouteGracePeriod is how long connections outlive their TCPRoute, so that replacing a route closes none.
+const RouteGracePeriod = 5 * time.Second
+
+// removedRoutes holds the frontends that have lost their TCPRoute and may still have connections, by address.
+type removedRoutes map[netip.AddrPort]removedRoute
+
+type removedRoute struct {
+	service  model.ServiceName
+	frontend model.Frontend
+	shares   []model.ServiceShare // those of the route
+	closeAt  time.Time
+}
+
+func (r removedRoute) scheduledClose() model.ScheduledClose {
+	return model.ScheduledClose{Reason: model.CloseRouteRemoved, At: r.closeAt}
+}
+
+// hasTCPRoute reports whether a TCPRoute forwards a frontend to at least one valid Service.
+func hasTCPRoute(svc *model.Service, frontend model.Frontend) bool {
+	isValid := func(share model.ServiceShare) bool { return share.Service != model.ServiceName{} }
+	return frontend.Protocol == model.TCP && slices.ContainsFunc(svc.Shares[frontend.PortName], isValid)
+}
+
+// update starts a timer for each frontend that has lost its route, and stops it if the frontend has a route again or
+// belongs to another Service.
+func (r removedRoutes) update(changes []model.ServiceChange, now time.Time) {
+	// Assume that every changed Service has lost its routes. The second loop undoes this for those that still exist.
+	for _, change := range changes {
+		if change.Old == nil || len(change.Old.Shares) == 0 {
+			continue
+		}
+		for _, frontend := range change.Old.Frontends {
+			if hasTCPRoute(change.Old, frontend) {
+				r[frontend.Addr] = removedRoute{
+					service:  change.Name,
+					frontend: frontend,
+					shares:   change.Old.Shares[frontend.PortName],
+					closeAt:  now.Add(RouteGracePeriod),
+				}
+			}
+		}
+	}
+
+	for _, change := range changes {
+		if change.New == nil || len(r) == 0 {
+			continue
+		}
+		for _, frontend := range change.New.Frontends {
+			isReused := frontend.Protocol == model.TCP && r[frontend.Addr].service != change.Name
+			if isReused || hasTCPRoute(change.New, frontend) {
+				delete(r, frontend.Addr)
+			}
+		}
+	}
+}
+
+// closeTime returns when to close a connection that a removed route has forwarded. It returns the zero value for other
+// connections, such as those of an HTTP listener that now has the port.
+func (r removedRoutes) closeTime(conn model.Connection) model.ScheduledClose {
+	route, found := r[conn.ServiceFrontend.Addr]
+	if !found || route.service != conn.Service || conn.Protocol != model.TCP {
+		return model.ScheduledClose{}
+	}
+
+	for _, share := range route.shares {
+		if share.Target == nil {
+			continue
+		}
+		for backend := range share.Target.Backends(share.PortName, model.TCP) {
+			if backend.Addr == conn.Backend {
+				return route.scheduledClose()
+			}
+		}
+	}
+	return model.ScheduledClose{}
+}
+
+// withFrontend returns a copy of a Service that has the route's frontend, so that its connections can be listed. svc is
+// nil if the Service was deleted.
+func (r removedRoute) withFrontend(svc *model.Service) *model.Service {
+	listed := model.Service{Name: r.service}
+	if svc != nil {
+		listed = *svc
+	}
+	listed.Frontends = append(slices.Clip(listed.Frontends), r.frontend)
+	return &listed
+}
