@@ -76,6 +76,9 @@ func (c *Conn) Flows(f Family, protocol uint8, yield func(Flow)) error {
 	return c.dumpFlows(f, protocol, 0, nil, yield)
 }
 
+// AllFlows is like Flows, for all protocols.
+func (c *Conn) AllFlows(f Family, yield func(Flow)) error { return c.dumpMatching(f, nil, yield) }
+
 // FlowsToPort is like Flows, for the TCP or UDP flows whose original destination is a given port.
 func (c *Conn) FlowsToPort(f Family, protocol uint8, port uint16, yield func(Flow)) error {
 	return c.dumpFlows(f, protocol, ctFilterDstPort, portAttr(ctaProtoDstPort, netip.AddrPortFrom(netip.Addr{}, port)),
@@ -89,9 +92,18 @@ func (c *Conn) dumpFlows(f Family, protocol uint8, filter uint32, ports attrs, y
 		nested(ctaTupleOrig, nested(ctaTupleProto, u8(ctaProtoNum, protocol), ports)),
 		nested(ctaFilter, attr(ctaFilterOrig, NativeU32(ctFilterProtoNum|filter)), attr(ctaFilterReply, NativeU32(0))),
 	)
-	err := c.request(conntrackSubsystem|ctGet, unix.NLM_F_DUMP, f, req, func(b []byte) {
-		if flow := decodeFlow(f, b); flow.Protocol == protocol && Attr(b, ctaZone) == nil {
+	return c.dumpMatching(f, req, func(flow Flow) {
+		if flow.Protocol == protocol {
 			yield(flow)
+		}
+	})
+}
+
+// dumpMatching lists the flows in the default zone that pass the kernel's filter.
+func (c *Conn) dumpMatching(f Family, filter attrs, yield func(Flow)) error {
+	err := c.request(conntrackSubsystem|ctGet, unix.NLM_F_DUMP, f, filter, func(b []byte) {
+		if Attr(b, ctaZone) == nil {
+			yield(decodeFlow(f, b))
 		}
 	})
 	return wrapError(err, "list flows")

@@ -8,8 +8,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"golang.org/x/sys/unix"
-
 	"minato/internal/dataplane/policy"
 	"minato/internal/model"
 	"minato/internal/model/netpol"
@@ -83,27 +81,25 @@ func (n *node) forEachFlow(yield func(flow)) error {
 	}
 
 	for _, family := range n.Families {
-		for _, protocol := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, family.icmpProtocol()} {
-			err := n.conn.Flows(nfnl.FamilyOf(family.ClusterDNS), protocol, func(tracked nfnl.Flow) {
-				f := flow{
-					Flow:         tracked,
-					node:         n,
-					podCIDR:      family.PodCIDR,
-					from:         tracked.Src.Addr(),
-					to:           tracked.ReplySrc,
-					openedByNode: slices.Contains(hostAddrs, tracked.Src.Addr()),
-				}
-				// Queries to the node's DNS server may be redirected from port 53 to another port. Policies apply to port 53.
-				if tracked.Dst.Addr() == family.ClusterDNS && f.to.Addr() == family.ClusterDNS {
-					f.to = tracked.Dst
-				}
-				if f.openedByNode || f.podCIDR.Contains(f.from) || f.podCIDR.Contains(f.to.Addr()) {
-					yield(f)
-				}
-			})
-			if err != nil {
-				return err
+		err := n.conn.AllFlows(nfnl.FamilyOf(family.ClusterDNS), func(tracked nfnl.Flow) {
+			f := flow{
+				Flow:         tracked,
+				node:         n,
+				podCIDR:      family.PodCIDR,
+				from:         tracked.Src.Addr(),
+				to:           tracked.ReplySrc,
+				openedByNode: slices.Contains(hostAddrs, tracked.Src.Addr()),
 			}
+			// Queries to the node's DNS server may be redirected from port 53 to another port. Policies apply to port 53.
+			if tracked.Dst.Addr() == family.ClusterDNS && f.to.Addr() == family.ClusterDNS {
+				f.to = tracked.Dst
+			}
+			if f.openedByNode || f.podCIDR.Contains(f.from) || f.podCIDR.Contains(f.to.Addr()) {
+				yield(f)
+			}
+		})
+		if err != nil {
+			return err
 		}
 	}
 	return nil

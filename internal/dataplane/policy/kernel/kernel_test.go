@@ -173,6 +173,38 @@ func TestAPingEndsToo(t *testing.T) {
 	}
 }
 
+func TestAFlowOfAnyOtherProtocolEndsToo(t *testing.T) {
+	const experimental = 253 // RFC 3692
+	w := newWorld(t)
+	flows := func() (n int) {
+		conn, err := nfnl.Open(w.hosts["node1"].ns)
+		check(t, err)
+		defer conn.Close()
+		check(t, conn.Flows(nfnl.IPv4, experimental, func(nfnl.Flow) { n++ }))
+		return n
+	}
+
+	w.set("{ingress: [{}]}")
+	network := fmt.Sprint("ip4:", experimental)
+	server, err := w.hosts["a"].ns.DialContext(t.Context(), network, w.hosts["b"].addrs[0].String())
+	check(t, err)
+	defer server.Close()
+	client, err := w.hosts["b"].ns.DialContext(t.Context(), network, w.hosts["a"].addrs[0].String())
+	check(t, err)
+	defer client.Close()
+
+	_, err = client.Write([]byte("hello"))
+	check(t, errors.Join(err, server.SetDeadline(time.Now().Add(netnstest.LongTimeout))))
+	_, err = server.Read(make([]byte, 100))
+	check(t, err)
+
+	before := flows()
+	w.set(denyAll)
+	if before != 1 || flows() != 0 {
+		t.Errorf("the node tracked %d flows, and still tracks %d", before, flows())
+	}
+}
+
 // From a to c, port 9000 is closed by the egress in one version, and by the ingress in the other. Port 80 is open in
 // both. Each datagram is a new connection, and none is sent again.
 func TestChangesAndRestartsNeitherOpenNorDrop(t *testing.T) {
