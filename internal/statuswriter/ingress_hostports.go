@@ -119,7 +119,7 @@ func (w *IngressWriter) excludeConflictingNodes(nodes []proxyNode) []proxyNode {
 		conflicts = append(conflicts, ports...)
 	}
 
-	effect := "no other node is free, so only the load balancer address serves Ingresses, and not for pods of other nodes"
+	effect := "no other node is free, so only the load balancer address serves Ingresses"
 	if slices.ContainsFunc(nodes, func(n proxyNode) bool { return !n.hasPortConflict }) {
 		nodes = slices.DeleteFunc(nodes, func(n proxyNode) bool { return n.hasPortConflict })
 		effect = "the node serves no Ingresses while the pod exists"

@@ -87,6 +87,11 @@ func (d desiredService) fillSlice(slice *discoveryv1.EndpointSlice) {
 		}
 	}
 
+	// A connection that another node forwards would reach the pod with the hostPort instead of the proxy.
+	if slices.ContainsFunc(d.nodes, func(n proxyNode) bool { return n.hasPortConflict }) {
+		proxyservice.PreferSameNode(slice.Endpoints)
+	}
+
 	for _, p := range ports {
 		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{
 			Name:     &p.name,

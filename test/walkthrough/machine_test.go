@@ -5,6 +5,7 @@ package walkthrough
 import (
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -101,6 +102,27 @@ func TestAProxyInTheEnvironmentAndAHostPort(t *testing.T) {
 		`-o jsonpath='{.items[0].endpoints[*].nodeName}')]"`
 	untilShows(t, w, front, "[node1]")
 	untilShows(t, w, "k describe pod web", "HostPortConflict")
+
+	t.Log("with such a pod on every node, the Ingress's address still leads to the proxy")
+	w.Must(t, "sh", "-ec", `k run twin --image=nginx --port=80 --overrides='{"spec":{"nodeName":"node1","containers":[
+			{"name":"web","image":"nginx","ports":[{"containerPort":80,"hostPort":80}]}]}}'
+		k wait --for=condition=Ready pod/twin --timeout=2m`)
+	untilShows(t, w, front, "[node1 node2]")
+	address := w.Kubectl(t, "get", "ingress", "web", "-o", "jsonpath={.status.loadBalancer.ingress[0].ip}")
+	for _, node := range []string{"node1", "node2"} {
+		world.Eventually(t, netTime, func() error {
+			for range 20 {
+				out := w.OnNode(node, "curl", "-sI", "http://"+net.JoinHostPort(strings.TrimSpace(address), "80")).Output()
+				if !strings.Contains(out, "Server: minato") {
+					return fmt.Errorf("%s gets:\n%s", node, out)
+				}
+			}
+			return nil
+		})
+	}
+
+	w.Kubectl(t, "delete", "pod", "twin", "--now")
+	untilShows(t, w, front, "[node1]")
 	w.Kubectl(t, "delete", "pod", "web", "--now")
 	untilShows(t, w, front, "[node1 node2]")
 }

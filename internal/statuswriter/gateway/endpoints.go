@@ -40,7 +40,7 @@ func (sr *serviceReconciler) desiredSlices(s *model.Snapshot, g *model.Gateway, 
 				slice := addSlice(fmt.Sprintf("%s-%s-%d", p.Name(), strings.ToLower(string(family)), i), family)
 				slice.Endpoints = endpoints
 				if g.IsInternal() {
-					preferSameNode(slice.Endpoints)
+					proxyservice.PreferSameNode(slice.Endpoints)
 				}
 				for _, p := range p.WithHTTP3Port() {
 					slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{
@@ -59,19 +59,6 @@ func (sr *serviceReconciler) desiredSlices(s *model.Snapshot, g *model.Gateway, 
 		addSlice("shares", discoveryv1.AddressTypeIPv4).Annotations = map[string]string{source.SharesAnnotation: shares}
 	}
 	return result
-}
-
-// preferSameNode sets topology hints so that each client uses the proxy on its own node, which avoids an extra hop.
-// Nodes without a ready proxy use all endpoints.
-//
-// Setting trafficDistribution on the Service would not work: Kubernetes writes no hints for a Service without a
-// selector. Also, older API servers reject PreferSameNode, whereas they merely drop these hints.
-func preferSameNode(endpoints []discoveryv1.Endpoint) {
-	for i, e := range endpoints {
-		if e.NodeName != nil {
-			endpoints[i].Hints = &discoveryv1.EndpointHints{ForNodes: []discoveryv1.ForNode{{Name: *e.NodeName}}}
-		}
-	}
 }
 
 // proxyEndpoints returns the endpoints of the proxies that serve a Gateway port, for one IP family. They come from

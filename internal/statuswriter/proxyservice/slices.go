@@ -30,6 +30,19 @@ func (w Writer) NewSlice(
 	}
 }
 
+// PreferSameNode sets topology hints so that each client uses the proxy on its own node, which avoids an extra hop.
+// Nodes without a ready proxy use all endpoints.
+//
+// Setting trafficDistribution on the Service would not work: Kubernetes writes no hints for a Service without a
+// selector. Also, older API servers reject PreferSameNode, whereas they merely drop these hints.
+func PreferSameNode(endpoints []discoveryv1.Endpoint) {
+	for i, e := range endpoints {
+		if e.NodeName != nil {
+			endpoints[i].Hints = &discoveryv1.EndpointHints{ForNodes: []discoveryv1.ForNode{{Name: *e.NodeName}}}
+		}
+	}
+}
+
 // ManagedSlices returns the EndpointSlices of a Service that this Writer manages, by name. svc may be nil.
 func (w Writer) ManagedSlices(svc *model.Service) map[string]*model.BackendSlice {
 	if svc == nil {
