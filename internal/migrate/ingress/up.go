@@ -78,7 +78,7 @@ func (rp *replacement) sourceRanges() []string {
 	return rp.Services[0].SourceRanges
 }
 
-// setupScriptLines returns the shell lines that prepare one class for `minato up`. They warn about ports that would be
+// setupScriptLines returns the shell lines that prepare one class for `minato up`. They remove the ports that would be
 // newly opened, and apply the source ranges of ingress-nginx's Service. shared is true for the class that uses minato's
 // default Ingress Service.
 func (rp *replacement) setupScriptLines(c *model.ProxyConfig, shared bool) []string {
@@ -90,8 +90,7 @@ func (rp *replacement) setupScriptLines(c *model.ProxyConfig, shared bool) []str
 	steps := []string{fmt.Sprintf("# class %s gets Service %s", c.Class, name)}
 	for _, stream := range c.Streams {
 		if !rp.isExposedToday(stream) {
-			steps = append(steps, fmt.Sprintf("# WARNING: minato up opens port %d/%s, which is closed today; first remove it "+
-				"from its ConfigMap", stream.Port, stream.Protocol))
+			steps = append(steps, removeStreamLines(c, stream)...)
 		}
 	}
 
@@ -101,6 +100,22 @@ func (rp *replacement) setupScriptLines(c *model.ProxyConfig, shared bool) []str
 		steps = append(steps, "echo "+shellQuote(service)+" | minato kubectl apply -f -")
 	}
 	return steps
+}
+
+// removeStreamLines returns the shell lines that remove a port from tcp-services or udp-services, because `minato up`
+// exposes every port in these ConfigMaps.
+func removeStreamLines(c *model.ProxyConfig, stream model.Stream) []string {
+	configMap := c.Flags.TCPServices
+	if stream.Protocol == model.UDP {
+		configMap = c.Flags.UDPServices
+	}
+
+	patch := fmt.Sprintf(`{"data": {"%d": null}}`, stream.Port)
+	return []string{
+		fmt.Sprintf("# keep port %d/%s of Service %s closed, as it is today", stream.Port, stream.Protocol, stream.Service),
+		fmt.Sprintf("minato kubectl -n %s patch configmap %s --type merge -p %s",
+			shellQuote(configMap.Namespace), shellQuote(configMap.Name), shellQuote(patch)),
+	}
 }
 
 const sourceRangesServiceJSON = `{"apiVersion": "v1", "kind": "Service", "metadata": {"namespace": %q, "name": %q},
