@@ -122,7 +122,7 @@ type Peer struct {
 	// ElectionV2.
 	SeenAllPeers bool
 	// ComparesInterfaces is true if the agent always reports its interfaces, and prefers announcers that have an interface
-	// for the address.
+	// for the address. An agent does so only once it has heard from all others.
 	ComparesInterfaces bool
 }
 

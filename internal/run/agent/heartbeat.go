@@ -76,6 +76,11 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	a.Run("verdicts", verdicts.Run)
 	a.Run("peers", view.Run)
 	if a.Components.LoadBalancer {
+		// The other agents would move this node's addresses away if its first heartbeat listed no interfaces. The watch
+		// reports any error.
+		if links, err := lan.ListLinks(netns.NS{}, self.Addrs); err == nil {
+			a.heartbeat.SetLinks(lan.LinkStates(links))
+		}
 		a.Run("links", func(ctx context.Context) error {
 			return lan.WatchLinks(ctx, netns.NS{}, self.Addrs, func(links []lan.Link) {
 				a.heartbeat.SetLinks(lan.LinkStates(links))

@@ -38,6 +38,11 @@ func (h *Heartbeat) fillCapabilities(peers []model.Peer, members []Member) {
 		peers[i].ElectionV2 = number&electionV2Bit != 0
 		peers[i].SeenAllPeers = number&seenAllPeersBit != 0
 		peers[i].ComparesInterfaces = number&interfacesBit != 0
+
+		// A node that this agent has not heard would seem to have no interface, and this agent would take its addresses.
+		if peer.NodeName == h.cfg.Self.Name && !peers[i].SeenAllPeers {
+			peers[i].ComparesInterfaces = false
+		}
 	}
 }
 

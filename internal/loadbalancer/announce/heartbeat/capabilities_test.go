@@ -64,8 +64,8 @@ func TestWhenAnAgentHasHeardAllOthers(t *testing.T) {
 		}
 
 		h.fillCapabilities(peers, []Member{self, c.other})
-		if peers[0].SeenAllPeers != c.want {
-			t.Errorf("%s: %t", c.name, peers[0].SeenAllPeers)
+		if peers[0].SeenAllPeers != c.want || peers[0].ComparesInterfaces != c.want {
+			t.Errorf("%s: the agent sees itself as %+v", c.name, peers[0])
 		}
 	}
 }

@@ -160,7 +160,7 @@ type Heartbeat struct {
 	observation      *observation            // nil unless the cluster uses observers
 
 	localLinks linkDebouncer
-	sentLinks  linkReport            // the interface state that is sent for it
+	sentLinks  linkReport            // the interface state that is sent
 	peerLinks  map[string]linkReport // keyed by member name
 }
 

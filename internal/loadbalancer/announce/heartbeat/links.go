@@ -131,13 +131,22 @@ func (h *Heartbeat) SetLinks(links model.LANInterfaces) {
 // fillInterfaces sets the Interfaces of every live peer from its last report. It also updates h.sentLinks, this agent's
 // own report. The caller must hold h.mu.
 func (h *Heartbeat) fillInterfaces(peers []model.Peer) {
-	h.sentLinks = h.localLinks.currentReport(h.now())
+	var selfIndex int
+	var hearsOthers bool
 	for i, peer := range peers {
 		switch {
 		case peer.NodeName == h.cfg.Self.Name:
-			peers[i].Interfaces = h.sentLinks.links
+			selfIndex = i
 		case peer.State < model.PeerDead:
 			peers[i].Interfaces = h.peerLinks[peer.NodeName].links
+			hearsOthers = true
 		}
+	}
+
+	// Go by this node's interfaces only if other agents learn them too. Otherwise this node would give up addresses that
+	// no other node takes over.
+	h.sentLinks = h.localLinks.currentReport(h.now())
+	if hearsOthers {
+		peers[selfIndex].Interfaces = h.sentLinks.links
 	}
 }

@@ -38,12 +38,12 @@ func TestLinksAreSentToAgentsThatUnderstandThemAndRecoverLate(t *testing.T) {
 			h.runRound(new(net.UDPConn), out)
 		}
 		got, own := fmt.Sprint(out[at(2)][4], out[at(3)][4]), h.lastReported.Peers[len(h.lastReported.Peers)-1]
-		if got != versions || (*own.Interfaces)[0].Down != down {
+		if got != versions || (own.Interfaces != nil && (*own.Interfaces)[0].Down) != down {
 			t.Errorf("%s, the versions are %s, want %s; the agent itself goes by %v", when, got, versions, own.Interfaces)
 		}
 	}
 	h.SetLinks(model.LANInterfaces{{Name: "eth1", Down: true}})
-	expect("alone", heartbeatInterval, "2 2", true)
+	expect("alone", heartbeatInterval, "2 2", false)
 	expect("beside an older agent", heartbeatInterval, "3 2", true, all[1:]...)
 	expect("without it", time.Second, "3 2", true, all[1])
 	h.SetLinks(model.LANInterfaces{{Name: "eth1"}})
