@@ -100,49 +100,61 @@ func TestTheAgentSucceedsKubeProxy(t *testing.T) {
 	}
 }
 
+// addKubeProxyRules imitates kube-proxy's rules, which send the Service's connections to the endpoint two.
+func (w *world) addKubeProxyRules() {
+	netnstest.Run(w.t, w.node, "iptables-nft", "-t", "nat", "-N", "KUBE-SVC-WEB")
+	netnstest.Run(w.t, w.node, "iptables-nft", "-t", "nat", "-A", "OUTPUT", "-d", "10.96.0.1", "-p", "tcp",
+		"-j", "DNAT", "--to-destination", two+":8080")
+}
+
+// startKubeProxy imitates kube-proxy's process, which tries to open its metrics port until it succeeds.
+func (w *world) startKubeProxy() {
+	server := &http.Server{Handler: http.HandlerFunc(func(out http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(out, "iptables")
+	})}
+	w.t.Cleanup(func() { server.Close() })
+
+	ctx := w.t.Context()
+	go func() {
+		for ctx.Err() == nil {
+			if l, err := w.node.Listen(ctx, "tcp", "127.0.0.1:10249"); err == nil {
+				_ = server.Serve(l)
+			}
+			time.Sleep(time.Second)
+		}
+	}()
+}
+
 // minato's rules take precedence, so beside a running kube-proxy they must not outlive the agent.
 func TestAnAgentThatStopsLeavesTheNodeToARunningKubeProxy(t *testing.T) {
 	t.Parallel()
-	addRules := func(w *world) {
-		netnstest.Run(w.t, w.node, "iptables-nft", "-t", "nat", "-N", "KUBE-SVC-WEB")
-		netnstest.Run(w.t, w.node, "iptables-nft", "-t", "nat", "-A", "OUTPUT", "-d", "10.96.0.1", "-p", "tcp",
-			"-j", "DNAT", "--to-destination", two+":8080")
-	}
-	openPort := func(w *world) {
-		l, err := w.node.Listen(w.t.Context(), "tcp", "127.0.0.1:10249")
-		if err != nil {
-			w.t.Fatal(err)
-		}
-		server := &http.Server{Handler: http.HandlerFunc(func(out http.ResponseWriter, _ *http.Request) {
-			_, _ = io.WriteString(out, "iptables")
-		})}
-		w.t.Cleanup(func() { server.Close() })
-		go server.Serve(l)
-	}
-	addPod := func(w *world) {
-		w.api.Set(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "kube-proxy-abcde"},
-			Spec: corev1.PodSpec{NodeName: "node1"}, Status: corev1.PodStatus{Phase: corev1.PodRunning}})
-	}
-
 	for name, c := range map[string]struct {
-		kubeProxy []func(*world)
-		want      string // minato sends connections to one, and kube-proxy to two
+		hasRules, runsFirst, runsLater bool
+		want                           string
 	}{
-		"kube-proxy has its port":            {[]func(*world){addRules, openPort}, two},
-		"the agent has kube-proxy's port":    {[]func(*world){addRules, addPod}, two},
-		"kube-proxy has only left its rules": {[]func(*world){addRules}, one},
-		"kube-proxy has no rules yet":        {[]func(*world){openPort, addPod}, one},
+		"kube-proxy has its port":            {hasRules: true, runsFirst: true, want: two},
+		"the agent has kube-proxy's port":    {hasRules: true, runsLater: true, want: two},
+		"kube-proxy has only left its rules": {hasRules: true, want: one},
+		"kube-proxy has no rules yet":        {runsFirst: true, want: one},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
 			w.endpoints(one)
-			for _, setUp := range c.kubeProxy {
-				setUp(w)
+			if c.hasRules {
+				w.addKubeProxyRules()
 			}
+			if c.runsFirst {
+				w.startKubeProxy()
+				w.awaitPorts(map[string]bool{"127.0.0.1:10249": true})
+			}
+
 			end := w.start()
 			w.eventually(one)
-			await(t, w.started)
+			w.awaitPorts(map[string]bool{"127.0.0.1:10249": true})
+			if c.runsLater {
+				w.startKubeProxy()
+			}
 
 			w.stopAPI() // an uninstall deletes the agent's permissions first
 			end(unix.SIGTERM)
@@ -153,20 +165,18 @@ func TestAnAgentThatStopsLeavesTheNodeToARunningKubeProxy(t *testing.T) {
 	}
 }
 
-func TestAnAgentWithoutTheProxyRemovesTheRulesOfItsPredecessor(t *testing.T) {
+func TestAnAgentWithoutTheProxyLeavesTheNodeToKubeProxy(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.endpoints(one)
 	w.start()
 	w.eventually(one)
 
-	w.run("--node-name=node1", "--components=dns")
-	await(t, func() error {
-		if tables := netnstest.Run(t, w.node, "nft", "list", "tables"); tables != "" {
-			return fmt.Errorf("these tables are left: %s", tables)
-		}
-		return nil
-	})
+	w.run("--node-name=node1", "--components=dns").await("minato-agent runs")
+	w.eventually(one)
+
+	w.addKubeProxyRules()
+	w.eventually(two)
 }
 
 func TestKubeProxysSettingsAreDefaultsAndOutliveIt(t *testing.T) {

@@ -234,6 +234,10 @@ func (p *proxyWorkload) evictFromNode(ctx context.Context, node string) error {
 		if !leavesNode { // the update strategy is OnDelete, so the old pod must be deleted here
 			err = p.deletePod(ctx, &outdated[0])
 		}
+		// An agent closes its health check ports a few seconds before it exits.
+		if p.name == preflight.AgentName {
+			err = errors.Join(err, p.resyncKubeProxy(ctx))
+		}
 		return errors.Join(fmt.Errorf("pod %s still runs", outdated[0].Name), err)
 	})
 }

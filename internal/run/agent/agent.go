@@ -112,7 +112,6 @@ type agent struct {
 	heartbeatSource    apply.Source         // provides snapshots that include heartbeat state
 	serviceLayer       *node.Node
 	isLeader           atomic.Bool
-	hasKubeProxyPod    atomic.Bool                 // as last seen by watchKubeProxyLeftovers
 	ingressPorts       atomic.Pointer[route.Ports] // as last seen by onIngressPortsChange
 	targetPortsChanged wake.Signal                 // the HTTP proxy has opened or closed a port
 }
@@ -220,8 +219,8 @@ func (a *agent) start() (err error) {
 		a.saveKubeProxyConfig()
 		a.Run("leftovers", a.watchKubeProxyLeftovers)
 		a.OnClose(a.yieldToKubeProxy)
-	} else if err := removeProxyRules(a.Context()); err != nil {
-		a.Log.Warn("cannot remove the Service rules of an earlier agent", "error", err)
+	} else {
+		a.Run("earlier rules", a.retireEarlierRules)
 	}
 
 	self := model.Node{Name: a.NodeName}

@@ -30,8 +30,7 @@ func Cleanup(ctx context.Context) error {
 		pass.RemoveRules(host, conn.Commit))
 }
 
-// removeProxyRules removes the rules of the proxy component. They take precedence over those of any other Service
-// proxy, so without an agent that updates them, they would send connections to outdated endpoints.
+// removeProxyRules removes the rules of the proxy component.
 func removeProxyRules(ctx context.Context) error {
 	dataplane, err := kernel.Open(kernel.Config{})
 	if err != nil {

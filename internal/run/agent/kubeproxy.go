@@ -12,9 +12,11 @@ import (
 	"time"
 
 	"minato/internal/dataplane/kubeproxy"
+	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/source/kube"
 	"minato/internal/sys/atomicfile"
 	"minato/internal/sys/netns"
+	"minato/internal/sys/wake"
 )
 
 // kubeProxyConfig holds kube-proxy's configuration, which provides defaults for the agent's flags.
@@ -168,15 +170,7 @@ func (a *agent) watchKubeProxyLeftovers(ctx context.Context) error {
 			continue
 		}
 
-		// Look for the pod too, because kube-proxy may be running without the ports that DetectRunning probes. If the
-		// API does not answer, as during an uninstall, the last answer stands.
 		leftovers, err := kubeproxy.FindLeftovers(netns.NS{})
-		if len(leftovers) > 0 {
-			if hasPod, err := kube.HasKubeProxyPod(ctx, a.api.Client, a.NodeName); err == nil {
-				a.hasKubeProxyPod.Store(hasPod)
-			}
-		}
-
 		wait = longInterval
 		switch {
 		case err != nil:
@@ -186,7 +180,8 @@ func (a *agent) watchKubeProxyLeftovers(ctx context.Context) error {
 		case !suspected:
 			suspected = true
 			wait = shortInterval
-		case !warned && !a.hasKubeProxyPod.Load():
+		// Look for the pod too, because kube-proxy may be running without the ports that DetectRunning probes.
+		case !warned && !kube.HasKubeProxyPod(ctx, a.api.Client, a.NodeName):
 			warned = true
 			a.api.RecordNodeWarning(a.NodeName, "KubeProxyLeftovers", fmt.Sprintf("kube-proxy no longer answers on this node, "+
 				"and has left rules that send connections to outdated endpoints (%s); remove them with "+
@@ -195,24 +190,48 @@ func (a *agent) watchKubeProxyLeftovers(ctx context.Context) error {
 	}
 }
 
+// kubeProxyBindTimeout is longer than the 5 s after which kube-proxy tries again to open its ports.
+const kubeProxyBindTimeout = 7 * time.Second
+
 // yieldToKubeProxy removes the agent's Service rules if it stops without a successor while kube-proxy serves the node,
 // as when minato is uninstalled without a switch. It must run while the agent holds the node lock.
+//
+// The API cannot tell, because an uninstall deletes the agent's permissions first. So the agent waits until kube-proxy
+// answers at the ports that the agent has just closed.
 func (a *agent) yieldToKubeProxy() {
 	if a.sockets.HasSuccessor() || errors.As(a.Err(), new(restartError)) {
 		return
 	}
-
-	ctx := context.WithoutCancel(a.Context())
-	hasRules, err := kubeproxy.HasServiceRules(netns.NS{})
-	if err != nil || !hasRules {
-		return
-	}
-	if !a.hasKubeProxyPod.Load() && kubeproxy.DetectRunning(ctx, netns.NS{}) == "" {
+	if hasRules, err := kubeproxy.HasServiceRules(netns.NS{}); err != nil || !hasRules {
 		return
 	}
 
-	a.Log.Info("kube-proxy runs on this node, so the agent removes its Service rules")
-	if err := removeProxyRules(ctx); err != nil {
+	ctx, cancel := context.WithTimeout(context.Background(), kubeProxyBindTimeout)
+	defer cancel()
+	for kubeproxy.DetectRunning(ctx, netns.NS{}) == "" {
+		if err := wake.Sleep(ctx, pollInterval); err != nil {
+			return // the rules are leftovers
+		}
+	}
+	a.uncoverKubeProxyRules()
+}
+
+// retireEarlierRules runs in an agent without the proxy component. If an earlier agent has left Service rules, it
+// removes them as soon as kube-proxy has rules too. Until then, outdated rules are better than none.
+func (a *agent) retireEarlierRules(ctx context.Context) error {
+	hasTables, err := kernel.HasTables(netns.NS{})
+	if err == nil && hasTables && kubeproxy.WaitForRules(ctx, netns.NS{}) == nil {
+		a.uncoverKubeProxyRules()
+	}
+
+	<-ctx.Done()
+	return nil
+}
+
+// uncoverKubeProxyRules removes the agents' Service rules, which take precedence over those of kube-proxy.
+func (a *agent) uncoverKubeProxyRules() {
+	a.Log.Info("removing minato's Service rules, so that those of kube-proxy apply")
+	if err := removeProxyRules(context.Background()); err != nil {
 		a.Log.Warn("cannot remove the Service rules; run minato-agent --cleanup", "error", err)
 	}
 }

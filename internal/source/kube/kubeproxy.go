@@ -87,8 +87,8 @@ func readSystemConfigMap(ctx context.Context, client kubernetes.Interface, name 
 }
 
 // HasKubeProxyPod reports whether kube-proxy is running on a node. If RBAC forbids listing pods, it checks the
-// DaemonSet instead, so a ready pod on any node counts.
-func HasKubeProxyPod(ctx context.Context, client kubernetes.Interface, node string) (bool, error) {
+// DaemonSet instead, so a ready pod on any node counts. It returns false if neither can be read.
+func HasKubeProxyPod(ctx context.Context, client kubernetes.Interface, node string) bool {
 	ctx = MarkRequestsOptional(ctx)
 	pods, err := client.CoreV1().Pods(metav1.NamespaceSystem).List(ctx, metav1.ListOptions{
 		ResourceVersion: "0",
@@ -96,16 +96,13 @@ func HasKubeProxyPod(ctx context.Context, client kubernetes.Interface, node stri
 	})
 	if apierrors.IsForbidden(err) {
 		daemonSet, err := client.AppsV1().DaemonSets(metav1.NamespaceSystem).Get(ctx, "kube-proxy", metav1.GetOptions{})
-		if apierrors.IsNotFound(err) {
-			return false, nil
-		}
-		return err == nil && daemonSet.Status.NumberReady > 0, err
+		return err == nil && daemonSet.Status.NumberReady > 0
 	}
 	if err != nil {
-		return false, err
+		return false
 	}
 
 	return slices.ContainsFunc(pods.Items, func(p corev1.Pod) bool {
 		return strings.HasPrefix(p.Name, "kube-proxy-") && p.Status.Phase == corev1.PodRunning
-	}), nil
+	})
 }
