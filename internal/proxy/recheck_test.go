@@ -101,6 +101,7 @@ func TestAnEditOfAnIngressClosesTheWebSocketsThatItRefuses(t *testing.T) {
 	const (
 		local, office = "allowlist-source-range=127.0.0.0/8", "allowlist-source-range=192.0.2.0/24"
 		login         = "auth-url=http://auth.default.svc.cluster.local/"
+		asksFor       = login + "?tenant=$1"
 		onlyBeta      = `configuration-snippet=if ($http_x_group != "beta") { return 403; } more_clear_input_headers X-Group;`
 		fallback      = "defaultBackend: {service: {name: auth, port: {number: 80}}}, "
 		ada           = "ada:{PLAIN}secret\n"
@@ -112,6 +113,7 @@ func TestAnEditOfAnIngressClosesTheWebSocketsThatItRefuses(t *testing.T) {
 				return strings.ReplaceAll(text, "service: {name: "+name+",", "service: {name: app,")
 			}
 			at := func(path string, annotations ...string) string { return named("@", path, annotations...) }
+			captures := func(text string) string { return "configuration-snippet=if ($uri ~ ^/(" + text + ")) { set $a b; }" }
 			open, password := at("/"), at("/", "auth-type=basic", "auth-secret=@")
 
 			cases := map[string]socketCase{
@@ -139,8 +141,10 @@ func TestAnEditOfAnIngressClosesTheWebSocketsThatItRefuses(t *testing.T) {
 				"a default backend":               {open, strings.Replace(at("/other"), "rules:", fallback+"rules:", 1), false},
 				"a longer list instead of a login": {at("/", login, local, "satisfy=any"),
 					at("/", login, local+",10.0.0.0/8", "satisfy=any"), true},
-				"no list instead of a login": {at("/", login, local, "satisfy=any"), at("/", login, office, "satisfy=any"), false},
-				"no login any more":          {at("/", login), open, true},
+				"no list instead of a login":  {at("/", login, local, "satisfy=any"), at("/", login, office, "satisfy=any"), false},
+				"another capture for a login": {at("/", asksFor, captures("c")), at("/", asksFor, captures("ch")), false},
+				"the same capture":            {at("/", asksFor, captures("c")), at("/", asksFor, captures("c"), local), true},
+				"no login any more":           {at("/", login), open, true},
 			}
 
 			s := patientSite(t)
@@ -151,8 +155,8 @@ func TestAnEditOfAnIngressClosesTheWebSocketsThatItRefuses(t *testing.T) {
 				s.apply(shared, objects)
 				eventually(t, "listening", s.Listening)
 			})
-			if questions.Load() != 4 {
-				t.Errorf("the auth server was asked %d times, want once for each of four handshakes", questions.Load())
+			if questions.Load() != 6 {
+				t.Errorf("the auth server was asked %d times, want once for each of six handshakes", questions.Load())
 			}
 		})
 	}
@@ -357,16 +361,27 @@ func TestAnEditDuringTheHandshakeOfATLSRouteCounts(t *testing.T) {
 	s, target := patientSite(t), freeTarget(t)
 	shared := secretOf(t, "x", certificate) +
 		serviceAt("app", streams(t, func(c net.Conn) { io.WriteString(c, "secret") })) +
-		gatewayAt("g", 443, target, "protocol: TLS, tls: {mode: Terminate, certificateRefs: [{name: x}]}")
-	s.open(target, shared, routeTo("g", "TLSRoute", "r", to("app"), "kept.test", "removed.test"))
+		serviceAt("fallback", streams(t, func(c net.Conn) { io.WriteString(c, "public") })) +
+		gatewayAt("g", 443, target, "protocol: TLS, tls: {mode: Terminate, certificateRefs: [{name: x}]}") +
+		routeTo("g", "TLSRoute", "wildcard", to("fallback"), "'*.shop.test'")
+	before := routeTo("g", "TLSRoute", "r", to("app"), "kept.test", "removed.test", "db.shop.test")
+	s.open(target, shared, before)
 
-	for name, want := range map[string]string{"kept.test": "secret", "removed.test": ""} {
-		s.apply(shared, routeTo("g", "TLSRoute", "r", to("app"), "kept.test", "removed.test"))
+	for name, want := range map[string]string{"kept.test": "secret", "removed.test": "", "db.shop.test": "public"} {
+		s.apply(shared, before)
 		edit := func() { s.apply(shared, routeTo("g", "TLSRoute", "r", to("app"), "kept.test")) }
 		conn := &pausedConn{Conn: connect(t, s.secure), pause: edit}
 		got, _ := io.ReadAll(tls.Client(conn, &tls.Config{ServerName: name, InsecureSkipVerify: true}))
 		if string(got) != want {
 			t.Errorf("%s: got %q, want %q", name, got, want)
 		}
+	}
+
+	// The backend of a passthrough listener must not get decrypted data.
+	passthrough := strings.Replace(shared, "mode: Terminate, certificateRefs: [{name: x}]", "mode: Passthrough", 1)
+	conn := &pausedConn{Conn: connect(t, s.secure), pause: func() { s.apply(passthrough, before) }}
+	got, _ := io.ReadAll(tls.Client(conn, &tls.Config{ServerName: "kept.test", InsecureSkipVerify: true}))
+	if len(got) > 0 {
+		t.Errorf("after a change of the listener's mode, got %q", got)
 	}
 }

@@ -189,21 +189,29 @@ func (x *exchange) routeIsDeleted(plan *route.Plan) bool {
 
 // refusePassthrough reports whether the current routes refuse a TLS connection that was passed through.
 func refusePassthrough(x *exchange) bool {
+	rule := findPassthroughRule(x)
+	if rule == nil || rule.FailsClosed() || (x.gateway != nil && rule.BlocksAll()) {
+		return true
+	}
+	return rule.Policy.Access != nil && checkClientAddress(x, rule.Policy.Access) != nil
+}
+
+// findPassthroughRule returns the current rule for a TLS connection, or nil if its port would no longer accept it.
+func findPassthroughRule(x *exchange) *table.Rule {
 	conn := x.in.Conn
 	port := route.IngressPort(true)
 	if x.gateway != nil {
 		gatewayPort := LookupGatewayPort(x.routes.Plan, x.gateway, true)
 		if gatewayPort == nil || !streamListenerAccepts(gatewayPort.Listener(conn.ServerName), conn) {
-			return true
+			return nil
 		}
 		port = gatewayPort.Number
 	}
 
-	rule := x.routes.Plan.PassthroughRule(port, conn.ServerName)
-	if rule == nil || rule.FailsClosed() || (x.gateway != nil && rule.BlocksAll()) || x.rejectDistrustedProxy(port) {
-		return true
+	if x.rejectDistrustedProxy(port) {
+		return nil
 	}
-	return rule.Policy.Access != nil && checkClientAddress(x, rule.Policy.Access) != nil
+	return x.routes.Plan.PassthroughRule(port, conn.ServerName)
 }
 
 // streamListenerAccepts is like listenerAccepts, for a connection that is forwarded as a raw stream.
@@ -211,5 +219,8 @@ func streamListenerAccepts(listener *table.Listener, conn *message.Conn) bool {
 	if listener == nil || !listener.Spec.Valid {
 		return false
 	}
-	return listener.Spec.Passthrough || (conn.Session != nil && acceptsHandshake(listener.Spec, conn))
+	if conn.Session == nil { // the proxy has not terminated TLS
+		return listener.Spec.Passthrough
+	}
+	return !listener.Spec.Passthrough && acceptsHandshake(listener.Spec, conn)
 }

@@ -45,6 +45,8 @@ func (x *exchange) handleBackendError(err error) bool {
 		return x.reject(cause, http.StatusServiceUnavailable, "The Service behind this address has no backend that is ready.")
 	case upstream.IsTimeout(err):
 		return x.reject(cause, http.StatusGatewayTimeout, "The backend did not answer in time.")
+	case errors.Is(err, upstream.ErrAccelRedirect):
+		return x.reject(cause, http.StatusBadGateway, "The backend's answer is not supported.")
 	}
 	return x.reject(cause, http.StatusBadGateway, "The backend could not be reached, or its answer was not HTTP.")
 }

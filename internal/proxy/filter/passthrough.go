@@ -29,8 +29,16 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.
 	defer x.finish()
 
 	identifyClient(x)
+
+	// rule is as old as the ClientHello, and a client can delay the rest of its handshake.
+	current := findPassthroughRule(x)
+	rule = cmp.Or(current, rule)
 	x.rule = rule
 	x.policy = rule.Policy
+	if current == nil {
+		x.dropConnection(model.CauseDenied, http.StatusForbidden)
+		return
+	}
 	if rule.FailsClosed() {
 		x.dropConnection(model.CauseInvalidRoute, http.StatusServiceUnavailable)
 		return
@@ -55,12 +63,6 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.
 		}
 		poolName = backend.Pool
 		opts.IdleTimeout = backend.Pool.Upstream.ReadTimeout
-	}
-
-	// rule is as old as the ClientHello, and a client can delay the rest of its handshake.
-	if refusePassthrough(x) {
-		x.dropConnection(model.CauseDenied, http.StatusForbidden)
-		return
 	}
 
 	pool := x.routes.Pools.Get(poolName)

@@ -110,8 +110,8 @@ func (r *Rule) expandsDifferently(other *Rule, auth *model.ExternalAuth) bool {
 		switch name := part.Variable; {
 		case r.ownValue(name) != other.ownValue(name):
 			return true
-		case model.IsCaptureGroup(name):
-			return r.OriginalPath != other.OriginalPath
+		case model.IsCaptureGroup(name): // a snippet's condition can capture too
+			return r.OriginalPath != other.OriginalPath || r.snippetTexts() != other.snippetTexts()
 		case strings.HasPrefix(name, model.MapVariablePrefix): // a map can read any other variable
 			return r.Source != other.Source || r.OriginalPath != other.OriginalPath
 		case strings.HasPrefix(name, model.SetVariablePrefix): // the value is known only once the snippets have run
@@ -119,6 +119,16 @@ func (r *Rule) expandsDifferently(other *Rule, auth *model.ExternalAuth) bool {
 		}
 		return false
 	})
+}
+
+// snippetTexts returns the source of the rule's own snippet, and of its host's.
+func (r *Rule) snippetTexts() (texts [2]string) {
+	for i, rule := range []*Rule{r, r.ServerBlock} {
+		if rule != nil && rule.Policy.Snippet != nil {
+			texts[i] = rule.Policy.Snippet.Raw
+		}
+	}
+	return texts
 }
 
 // ownValue returns the value that the rule or its snippets give a variable. It is "" if they give it none, as when it

@@ -397,7 +397,7 @@ func (r *snippetRunner) deriveRule(base *Rule, settings model.SnippetSettings) *
 	r.BaseRule = base
 
 	policy := *base.Policy
-	policy.Snippet = &model.Snippet{SnippetSettings: settings}
+	policy.Snippet = &model.Snippet{SnippetSettings: settings, Raw: cmp.Or(base.Policy.Snippet, emptySnippet).Raw}
 	policy.ResponseHeaders = settings.Headers
 	policy.AppRoot = ""
 	policy.SkipAccessLog = policy.SkipAccessLog || settings.SkipAccessLog
