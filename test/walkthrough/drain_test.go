@@ -114,7 +114,8 @@ func TestOnlyADeadNodeEndsConnectionsByDefault(t *testing.T) {
 	awaitMatches(t, w, "flows svc/plain/db", 100, `ended .* because the backend's node is dead`)
 }
 
-const tcpRouteToWeb = `{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge},
+const tcpRouteToWeb = `---
+{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge},
  spec: {gatewayClassName: minato, listeners: [{name: tcp, port: 8000, protocol: TCP}]}}
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: TCPRoute, metadata: {name: web},

@@ -245,7 +245,8 @@ func (t *Timers) MarkSwept(services map[model.ServiceName]*model.Service, cutoff
 	}
 
 	maps.DeleteFunc(t.removedRoutes, func(_ netip.AddrPort, route removedRoute) bool {
-		return services[route.service] != nil && route.scheduledClose().IsDue(cutoff)
+		swept := services[route.service]
+		return swept != nil && slices.Contains(swept.Frontends, route.frontend) && route.scheduledClose().IsDue(cutoff)
 	})
 	t.scheduleAll()
 }
@@ -268,7 +269,7 @@ func (t *Timers) ScheduledClose(conn model.Connection) model.ScheduledClose {
 	if t.routeServices[conn.Service] {
 		scheduled = scheduled.Earlier(t.closeTimeForRoute(conn))
 	}
-	return scheduled.Earlier(t.removedRoutes.closeTime(conn))
+	return scheduled.Earlier(t.removedRoutes.closeTime(conn, t.snapshot.Service(conn.Service)))
 }
 
 // PredatesService reports whether a connection is certainly older than the Service that now has its ClusterIP. That is

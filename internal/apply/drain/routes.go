@@ -17,7 +17,6 @@ type removedRoutes map[netip.AddrPort]removedRoute
 type removedRoute struct {
 	service  model.ServiceName
 	frontend model.Frontend
-	shares   []model.ServiceShare // those of the route
 	closeAt  time.Time
 }
 
@@ -34,17 +33,16 @@ func hasTCPRoute(svc *model.Service, frontend model.Frontend) bool {
 // update starts a timer for each frontend that has lost its route, and stops it if the frontend has a route again or
 // belongs to another Service.
 func (r removedRoutes) update(changes []model.ServiceChange, now time.Time) {
-	// Assume that every changed Service has lost its routes. The second loop undoes this for those that still exist.
 	for _, change := range changes {
 		if change.Old == nil || len(change.Old.Shares) == 0 {
 			continue
 		}
 		for _, frontend := range change.Old.Frontends {
-			if hasTCPRoute(change.Old, frontend) {
+			isKept := change.New != nil && hasTCPRoute(change.New, frontend)
+			if hasTCPRoute(change.Old, frontend) && !isKept {
 				r[frontend.Addr] = removedRoute{
 					service:  change.Name,
 					frontend: frontend,
-					shares:   change.Old.Shares[frontend.PortName],
 					closeAt:  now.Add(RouteGracePeriod),
 				}
 			}
@@ -64,25 +62,23 @@ func (r removedRoutes) update(changes []model.ServiceChange, now time.Time) {
 	}
 }
 
-// closeTime returns when to close a connection that a removed route has forwarded. It returns the zero value for other
-// connections, such as those of an HTTP listener that now has the port.
-func (r removedRoutes) closeTime(conn model.Connection) model.ScheduledClose {
+// closeTime returns when to close a connection that a removed route has forwarded, and otherwise the zero value. svc is
+// the connection's Service, or nil if that was deleted.
+func (r removedRoutes) closeTime(conn model.Connection, svc *model.Service) model.ScheduledClose {
 	route, found := r[conn.ServiceFrontend.Addr]
 	if !found || route.service != conn.Service || conn.Protocol != model.TCP {
 		return model.ScheduledClose{}
 	}
 
-	for _, share := range route.shares {
-		if share.Target == nil {
-			continue
-		}
-		for backend := range share.Target.Backends(share.PortName, model.TCP) {
-			if backend.Addr == conn.Backend {
-				return route.scheduledClose()
+	// An HTTP listener may now have the port. Its connections lead to the Service's own endpoints.
+	if svc != nil {
+		for backend := range svc.AllBackends() {
+			if backend.Key() == conn.BackendKey {
+				return model.ScheduledClose{}
 			}
 		}
 	}
-	return model.ScheduledClose{}
+	return route.scheduledClose()
 }
 
 // withFrontend returns a copy of a Service that has the route's frontend, so that its connections can be listed. svc is

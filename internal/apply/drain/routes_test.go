@@ -19,7 +19,10 @@ func TestTheConnectionsOfARemovedTCPRouteEnd(t *testing.T) {
 	}
 	toDatabase := model.ServiceShare{Share: model.Share{Service: database.Name}, Target: database}
 	toOther := model.ServiceShare{Share: model.Share{Service: model.ServiceName{Namespace: "shop", Name: "other"}}}
-	routed := gateway("edge", toDatabase)
+	routed, proxied := gateway("edge", toDatabase), gateway("edge")
+	renumbered := gateway("edge", toDatabase)
+	renumbered.Frontends = []model.Frontend{{Addr: netip.MustParseAddrPort("192.0.2.201:5432"), Protocol: model.TCP}}
+	proxied.Slices = []*model.BackendSlice{{Backends: []model.Backend{{Addr: drainBackend("b"), Protocol: model.TCP}}}}
 
 	for _, c := range []struct {
 		name     string
@@ -32,8 +35,10 @@ func TestTheConnectionsOfARemovedTCPRouteEnd(t *testing.T) {
 		{"the backend's grant is revoked", []*model.Service{gateway("edge", model.ServiceShare{})}, "a", true},
 		{"the route is created again", []*model.Service{gateway("edge"), gateway("edge", toDatabase)}, "a", false},
 		{"the route names another backend", []*model.Service{gateway("edge", toOther)}, "a", false},
+		{"the Gateway gets another address", []*model.Service{renumbered}, "a", false},
 		{"another Service gets the address", []*model.Service{nil, gateway("plain")}, "a", false},
-		{"the connection leads to the HTTP proxy", []*model.Service{gateway("edge")}, "b", false},
+		{"the connection leads to the HTTP proxy", []*model.Service{proxied}, "b", false},
+		{"the connection leads to an earlier backend", []*model.Service{proxied}, "c", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			timers, snapshot, start := NewTimers(false), model.EmptySnapshot(), time.Unix(100, 0)

@@ -43,7 +43,7 @@ func (d *Drainer) recordClosed(conns []model.Connection, schedule map[model.Conn
 
 	for group, count := range counts {
 		d.closedTotal.WithLabelValues(string(group.reason)).Add(float64(count))
-		d.cfg.Log.Info("ended connections to backends that are gone",
+		d.cfg.Log.Info("ended connections whose backend or route is gone",
 			"service", group.service.String(), "reason", group.reason, "connections", count)
 	}
 
@@ -146,7 +146,7 @@ var drainingDesc = prometheus.NewDesc("minato_draining_backends",
 func newClosedCounter() *prometheus.CounterVec {
 	counter := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "minato_connections_ended_total",
-		Help: "Connections that minato has ended because their backend is gone.",
+		Help: "Connections that minato has ended because their backend or route is gone.",
 	}, []string{"reason"})
 
 	// Export all series from the start, because increase() needs an initial zero.
