@@ -44,7 +44,7 @@ spec:
     resourceRules:
     - apiGroups: ["", apps, networking.k8s.io, apiextensions.k8s.io]
       apiVersions: ["*"]
-      resources: [services, configmaps, namespaces, deployments, ingressclasses, customresourcedefinitions]
+      resources: [services, configmaps, namespaces, serviceaccounts, deployments, ingressclasses, customresourcedefinitions]
       operations: [DELETE]
       scope: "*"
   validations:

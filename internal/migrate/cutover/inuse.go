@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
@@ -27,8 +28,18 @@ type inUseMarker struct {
 	inUse bool
 }
 
-// markObjects labels or unlabels the objects that minato needs to serve a unit.
+// markObjects labels or unlabels the objects that minato needs to serve a unit. A migration works without the labels,
+// so a missing permission is only a warning.
 func (m inUseMarker) markObjects(ctx context.Context, unit migrationUnit) error {
+	err := m.markUnit(ctx, unit)
+	if apierrors.IsForbidden(err) {
+		m.logf("warning: cannot change the label %s, which protects objects from deletion: %v", inUseLabel, err)
+		return nil
+	}
+	return err
+}
+
+func (m inUseMarker) markUnit(ctx context.Context, unit migrationUnit) error {
 	switch unit.component {
 	case preflight.Proxy:
 		return m.markConfigMaps(ctx, preflight.SystemNamespace, kube.KubeProxyConfigMaps()...)
@@ -42,7 +53,7 @@ func (m inUseMarker) markObjects(ctx context.Context, unit migrationUnit) error 
 }
 
 func (m inUseMarker) markDNS(ctx context.Context) error {
-	err := m.markConfigMaps(ctx, source.DNSConfigNamespace, source.DNSConfigName)
+	err := m.markConfigMaps(ctx, source.DNSConfigNamespace, source.DNSConfigName, source.DNSConfigCustomName)
 	for _, svc := range m.cluster.DNSServices() {
 		err = errors.Join(err, markObject(ctx, m, m.Client.CoreV1().Services(svc.Namespace), svc.Name))
 	}
@@ -71,16 +82,27 @@ func (m inUseMarker) markPools(ctx context.Context) error {
 // have a label of their own, by which a revert finds them.
 func (m inUseMarker) markIngressClass(ctx context.Context, class string) error {
 	err := markObject(ctx, m, m.Client.NetworkingV1().IngressClasses(), class)
+
+	var backend model.ObjectName
+	neededByOthers := map[model.ObjectName]bool{}
 	for _, takeOver := range m.cluster.TakeOvers() {
-		if takeOver.Class == class && takeOver.Nginx != nil {
-			backend, _ := model.ParseObjectName(takeOver.Nginx.Flags.Value("default-backend-service"))
-			err = errors.Join(err, m.markBackend(ctx, backend))
+		if takeOver.Nginx == nil {
+			continue
+		}
+
+		name, _ := model.ParseObjectName(takeOver.Nginx.Flags.Value("default-backend-service"))
+		if takeOver.Class == class {
+			backend = name
+		} else if takeOver.SwitchStarted() {
+			neededByOthers[name] = true
 		}
 	}
-	return err
+
+	m.inUse = m.inUse || neededByOthers[backend]
+	return errors.Join(err, m.markBackend(ctx, backend))
 }
 
-// markBackend marks a Service and the Deployments behind it.
+// markBackend marks a Service and the Deployments behind it, with their ServiceAccounts.
 func (m inUseMarker) markBackend(ctx context.Context, name model.ObjectName) error {
 	index := slices.IndexFunc(m.cluster.Services, func(svc corev1.Service) bool {
 		return svc.Namespace == name.Namespace && svc.Name == name.Name
@@ -91,8 +113,13 @@ func (m inUseMarker) markBackend(ctx context.Context, name model.ObjectName) err
 
 	err := markObject(ctx, m, m.Client.CoreV1().Services(name.Namespace), name.Name)
 	for _, d := range m.cluster.Deployments {
-		if d.Namespace == name.Namespace && preflight.SelectsPods(&m.cluster.Services[index], d.Spec.Template.Labels) {
-			err = errors.Join(err, markObject(ctx, m, m.Client.AppsV1().Deployments(d.Namespace), d.Name))
+		if d.Namespace != name.Namespace || !preflight.SelectsPods(&m.cluster.Services[index], d.Spec.Template.Labels) {
+			continue
+		}
+
+		err = errors.Join(err, markObject(ctx, m, m.Client.AppsV1().Deployments(d.Namespace), d.Name))
+		if account := d.Spec.Template.Spec.ServiceAccountName; account != "" {
+			err = errors.Join(err, markObject(ctx, m, m.Client.CoreV1().ServiceAccounts(d.Namespace), account))
 		}
 	}
 	return err

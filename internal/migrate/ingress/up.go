@@ -37,7 +37,7 @@ func minatoUpFlags(replacements []*replacement) (flags, notes, steps []string) {
 
 			classes = append(classes, c.Class)
 			shareHosts = shareHosts || rp.config.ShareHosts
-			steps = append(steps, rp.setupScriptLines(c, c.Class == sharedClass)...)
+			steps = append(steps, rp.setupScriptLines(c, c.Class == sharedClass, replacements)...)
 			if flag := "--take-over-class=" + c.Class; !slices.Contains(flags, flag) {
 				flags = append(flags, flag)
 			}
@@ -81,7 +81,7 @@ func (rp *replacement) sourceRanges() []string {
 // setupScriptLines returns the shell lines that prepare one class for `minato up`. They remove the ports that would be
 // newly opened, and apply the source ranges of ingress-nginx's Service. shared is true for the class that uses minato's
 // default Ingress Service.
-func (rp *replacement) setupScriptLines(c *model.ProxyConfig, shared bool) []string {
+func (rp *replacement) setupScriptLines(c *model.ProxyConfig, shared bool, all []*replacement) []string {
 	name := model.ClassService(c.Class)
 	if shared {
 		name = model.IngressService
@@ -90,7 +90,7 @@ func (rp *replacement) setupScriptLines(c *model.ProxyConfig, shared bool) []str
 	steps := []string{fmt.Sprintf("# class %s gets Service %s", c.Class, name)}
 	for _, stream := range c.Streams {
 		if !rp.isExposedToday(stream) {
-			steps = append(steps, removeStreamLines(c, stream)...)
+			steps = append(steps, closeStreamLines(c, stream, all)...)
 		}
 	}
 
@@ -102,12 +102,23 @@ func (rp *replacement) setupScriptLines(c *model.ProxyConfig, shared bool) []str
 	return steps
 }
 
-// removeStreamLines returns the shell lines that remove a port from tcp-services or udp-services, because `minato up`
-// exposes every port in these ConfigMaps.
-func removeStreamLines(c *model.ProxyConfig, stream model.Stream) []string {
-	configMap := c.Flags.TCPServices
-	if stream.Protocol == model.UDP {
-		configMap = c.Flags.UDPServices
+func streamConfigMap(c *model.ProxyConfig, protocol model.Protocol) model.ObjectName {
+	if protocol == model.UDP {
+		return c.Flags.UDPServices
+	}
+	return c.Flags.TCPServices
+}
+
+// closeStreamLines returns the shell lines that remove a port from tcp-services or udp-services, because `minato up`
+// exposes every port in these ConfigMaps. If another controller needs the entry, they only warn.
+func closeStreamLines(c *model.ProxyConfig, stream model.Stream, all []*replacement) []string {
+	configMap := streamConfigMap(c, stream.Protocol)
+	needsEntry := func(other *replacement) bool {
+		return streamConfigMap(other.proxyConfig(), stream.Protocol) == configMap && other.isExposedToday(stream)
+	}
+	if slices.ContainsFunc(all, needsEntry) {
+		return []string{fmt.Sprintf("# WARNING: class %s would open port %d/%s, which only another class has today; first "+
+			"give it a ConfigMap of its own instead of %s", c.Class, stream.Port, stream.Protocol, configMap)}
 	}
 
 	patch := fmt.Sprintf(`{"data": {"%d": null}}`, stream.Port)
