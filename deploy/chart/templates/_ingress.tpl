@@ -85,28 +85,3 @@ spec:
   - {name: {{ .name }}, port: {{ .containerPort }}, protocol: {{ .protocol }}}
   {{- end }}
 {{- end -}}
-
-{{/* Keeps the objects of ingress-nginx from being deleted while the class .class depends on them. */}}
-{{- define "minato.inUse" -}}
-{{- $label := print "used-by.minato.io/" .class -}}
-# `minato migrate cluster --switch ingress` sets the label, and `--revert ingress` removes it.
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicy
-metadata: {name: {{ .name }}-in-use}
-spec:
-  failurePolicy: Fail
-  matchConstraints:
-    matchPolicy: Equivalent
-    namespaceSelector: {}
-    objectSelector: {matchExpressions: [{key: {{ $label }}, operator: Exists}]}
-    resourceRules:
-    - {apiGroups: [""], apiVersions: ["*"], resources: [services, configmaps, namespaces], operations: [DELETE], scope: "*"}
-  validations:
-  - expression: "false"
-    message: minato needs this object for the Ingresses of class {{ .class }}; to delete it anyway, remove its label {{ $label }}
----
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicyBinding
-metadata: {name: {{ .name }}-in-use}
-spec: {policyName: {{ .name }}-in-use, validationActions: [Deny]}
-{{- end -}}

@@ -65,7 +65,8 @@
 {{- end }}
 {{- if and (include "minato.takenOver" $values) (semverCompare ">=1.30.0-0" $.Capabilities.KubeVersion.Version) }}
 ---
-{{ include "minato.inUse" $workload }}
+{{ include "minato.inUse" (dict "name" (print $workload.name "-in-use") "label" (print "used-by.minato.io/" $workload.class)
+  "why" (print "minato needs this object for the Ingresses of class " $workload.class)) }}
 {{- end }}
 {{- /* While the agents serve the class minato, its Service leads to them. */}}
 {{- if not (and (eq $class "minato") (has "ingress" $.Values.agent.components)) }}

@@ -31,30 +31,8 @@ spec:
       with `minato migrate cluster --revert COMPONENT`. To uninstall anyway, use --no-hooks or delete the binding. To keep minato, run
       `helm rollback {{ .Release.Name }} REVISION -n {{ .Release.Namespace }}` with its newest revision
 ---
-# `minato migrate cluster --switch` sets the label, and `--revert` removes it.
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicy
-metadata: {name: minato-in-use}
-spec:
-  failurePolicy: Fail
-  matchConstraints:
-    matchPolicy: Equivalent
-    namespaceSelector: {}
-    objectSelector: {matchExpressions: [{key: minato.io/in-use, operator: Exists}]}
-    resourceRules:
-    - apiGroups: ["", apps, networking.k8s.io, apiextensions.k8s.io]
-      apiVersions: ["*"]
-      resources: [services, configmaps, namespaces, serviceaccounts, deployments, ingressclasses, customresourcedefinitions]
-      operations: [DELETE]
-      scope: "*"
-  validations:
-  - expression: "false"
-    message: minato has taken this object over and needs it; to delete it anyway, remove its label minato.io/in-use
----
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicyBinding
-metadata: {name: minato-in-use}
-spec: {policyName: minato-in-use, validationActions: [Deny]}
+{{ include "minato.inUse" (dict "name" "minato-in-use" "label" "minato.io/in-use"
+  "why" "minato has taken this object over and needs it") }}
 {{- /* Older releases have switched without a binding, and a new cluster needs no switch. */}}
 {{- $own := include "minato.ownJobs" . }}
 {{- range list "proxy" "dns" }}
