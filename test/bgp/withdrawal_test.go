@@ -149,7 +149,8 @@ func TestARenamedPeerKeepsTheRoutes(t *testing.T) {
 				lost := s.watchKernel()
 				s.peer.Name, s.ad.Communities = "renamed", []uint32{1<<16 | 2}
 				s.apply()
-				if s.router.AwaitRoutes(plain + " 1:2"); lost() {
+				s.router.AwaitRoutes(plain + " 1:2")
+				if lost() {
 					s.t.Error("the router's kernel has lost the route")
 				}
 

@@ -20,7 +20,7 @@ import (
 //     the heartbeats and the Kubernetes API report the node as failed.
 //   - UDP and SCTP flows are closed if their backend's node has missed heartbeats for model.StallGracePeriod, and
 //     another backend is ready.
-//   - The connections of a TCPRoute are closed RouteGracePeriod after their port has lost its last route.
+//   - The connections of a TCPRoute are closed routeGracePeriod after their port has lost its last route.
 //
 // Each timer starts when Timers first sees its cause, so restarting the process never shortens one. The caller provides
 // the current time. Timers is not safe for concurrent use.

@@ -8,8 +8,8 @@ import (
 	"minato/internal/model"
 )
 
-// RouteGracePeriod is how long connections outlive their TCPRoute, so that replacing a route closes none.
-const RouteGracePeriod = 5 * time.Second
+// routeGracePeriod is how long connections outlive their TCPRoute, so that replacing a route closes none.
+const routeGracePeriod = 5 * time.Second
 
 // removedRoutes holds the frontends that have lost their TCPRoute and may still have connections, by address.
 type removedRoutes map[netip.AddrPort]removedRoute
@@ -43,7 +43,7 @@ func (r removedRoutes) update(changes []model.ServiceChange, now time.Time) {
 				r[frontend.Addr] = removedRoute{
 					service:  change.Name,
 					frontend: frontend,
-					closeAt:  now.Add(RouteGracePeriod),
+					closeAt:  now.Add(routeGracePeriod),
 				}
 			}
 		}

@@ -67,7 +67,8 @@ func TestTheConnectionsOfARemovedTCPRouteEnd(t *testing.T) {
 			if c.ends && (!timers.NextDeadline().Equal(want.At) || !slices.Contains(due[routed.Name].Frontends, frontend)) {
 				t.Errorf("the next sweep is at %v, and lists %v", timers.NextDeadline(), due)
 			}
-			if timers.MarkSwept(due, later); !timers.NextDeadline().IsZero() {
+			timers.MarkSwept(due, later)
+			if !timers.NextDeadline().IsZero() {
 				t.Errorf("after the sweep, another one is due at %v", timers.NextDeadline())
 			}
 		})

@@ -14,8 +14,8 @@ import (
 // maxLinkReportLen limits an encoded linkReport, in bytes, so that a heartbeat fits into the minimum MTU of IPv6.
 const maxLinkReportLen = 900
 
-// linkReport holds the state of a node's interfaces, both decoded and as it is sent in a message. It is zero if
-// the node has none.
+// linkReport holds a node's interfaces, both decoded and in the encoding that heartbeats carry. A node without
+// interfaces has the zero linkReport.
 type linkReport struct {
 	encoded string
 	links   *model.LANInterfaces
