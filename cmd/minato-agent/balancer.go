@@ -3,7 +3,7 @@ package main
 import (
 	"flag"
 
-	"minato/internal/run/agent"
+	"minato/internal/agent"
 	"minato/internal/source/metallb"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"minato/internal/run/agent"
+	"minato/internal/agent"
 	"minato/internal/sys/controlsocket"
 	"minato/internal/text/flagfile"
 )

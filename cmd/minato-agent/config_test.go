@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/run/agent"
+	"minato/internal/agent"
 )
 
 // read reads a configuration file after the arguments of a command line.

@@ -19,11 +19,11 @@ import (
 	_ "golang.org/x/crypto/x509roots/fallback" // CA roots for DNS over TLS upstreams; the image has none
 	"golang.org/x/sys/unix"
 
+	"minato/internal/agent"
 	"minato/internal/dataplane/conntrack"
 	"minato/internal/dataplane/kubeproxy"
 	"minato/internal/model"
 	"minato/internal/route"
-	"minato/internal/run/agent"
 	"minato/internal/sys/controlsocket"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/version"

@@ -7,7 +7,7 @@ import (
 	"os"
 	"regexp"
 
-	"minato/internal/run/agent"
+	"minato/internal/agent"
 )
 
 var namespaceNamePattern = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)

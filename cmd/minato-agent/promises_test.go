@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/run/agent"
+	"minato/internal/agent"
 	"minato/test/promises"
 )
 

@@ -12,9 +12,9 @@ import (
 	"slices"
 
 	"minato/deploy"
+	"minato/internal/agent"
+	"minato/internal/agent/workload"
 	"minato/internal/model"
-	"minato/internal/run/agent"
-	"minato/internal/run/workload"
 	"minato/internal/statuswriter/agentsecret"
 	"minato/internal/sys/version"
 )

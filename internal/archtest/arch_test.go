@@ -236,7 +236,7 @@ var rules = []struct {
 		func(s source, imp string) bool {
 			return within(s.pkg, "internal/model", "internal/source", "internal/apply", "internal/dataplane", "internal/dns",
 				"internal/loadbalancer/announce", "internal/route", "internal/loadbalancer/health", "internal/inspect/explain", "internal/apply/status",
-				"internal/node", "internal/gather") &&
+				"internal/node", "internal/gather", "internal/agent") &&
 				within(strings.TrimPrefix(imp, module), "internal/cluster", "internal/run/instance", "internal/run", "internal/cli")
 		},
 	},

@@ -10,7 +10,7 @@ import (
 // folders are those below internal, from the top layer to the bottom one. Each may import only the ones after it, so no
 // two folders import each other.
 var folders = []string{
-	"archtest", "cli", "migrate", "run", "node", "inspect",
+	"archtest", "cli", "migrate", "run", "agent", "node", "inspect",
 	"gather", "statuswriter", "source", "cluster", "proxy", "route", "loadbalancer", "dns", "dataplane", "apply",
 	"model", "text", "sys",
 }

@@ -10,11 +10,11 @@ import (
 	"minato/internal/model"
 	"minato/internal/model/netpol"
 	"minato/internal/run/fleet"
-	"minato/internal/run/lifecycle"
 	"minato/internal/run/policies"
 	"minato/internal/run/progress"
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter"
+	"minato/internal/sys/lifecycle"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
 )

@@ -36,7 +36,6 @@ import (
 	"minato/internal/run/control"
 	"minato/internal/run/fleet"
 	"minato/internal/run/instance"
-	"minato/internal/run/lifecycle"
 	"minato/internal/run/progress"
 	"minato/internal/run/publish"
 	"minato/internal/run/teardown"
@@ -45,6 +44,7 @@ import (
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/heap"
+	"minato/internal/sys/lifecycle"
 	"minato/internal/text/plural"
 )
 

@@ -20,10 +20,10 @@ import (
 	"minato/internal/dns/listen"
 	"minato/internal/dns/server"
 	"minato/internal/run/instance"
-	"minato/internal/run/lifecycle"
 	"minato/internal/run/progress"
 	"minato/internal/source"
 	"minato/internal/sys/handover"
+	"minato/internal/sys/lifecycle"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/wake"
 )

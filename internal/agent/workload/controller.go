@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 
+	"minato/internal/agent/allocator"
 	"minato/internal/inspect/report"
 	"minato/internal/model"
 	"minato/internal/node"
-	"minato/internal/run/allocator"
 	"minato/internal/source"
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter/agentsecret"

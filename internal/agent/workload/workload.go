@@ -21,6 +21,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"minato/internal/agent/allocator"
+	"minato/internal/agent/podcontrol"
 	"minato/internal/apply"
 	"minato/internal/apply/status"
 	"minato/internal/dns"
@@ -29,9 +31,6 @@ import (
 	"minato/internal/node"
 	"minato/internal/proxy"
 	"minato/internal/route"
-	"minato/internal/run/allocator"
-	"minato/internal/run/lifecycle"
-	"minato/internal/run/podcontrol"
 	"minato/internal/source"
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter"
@@ -39,6 +38,7 @@ import (
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/heap"
+	"minato/internal/sys/lifecycle"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/wake"
 )

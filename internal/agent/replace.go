@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"minato/internal/run/podcontrol"
+	"minato/internal/agent/podcontrol"
 	"minato/internal/source/kube"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/lockfile"

@@ -3,8 +3,8 @@ package workload
 import (
 	"context"
 
+	"minato/internal/agent/allocator"
 	"minato/internal/model"
-	"minato/internal/run/allocator"
 	"minato/internal/statuswriter"
 	"minato/internal/statuswriter/gateway"
 	"minato/internal/statuswriter/leader"

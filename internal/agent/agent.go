@@ -31,6 +31,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"minato/internal/agent/podcontrol"
 	"minato/internal/apply"
 	"minato/internal/apply/status"
 	"minato/internal/loadbalancer/announce/heartbeat"
@@ -38,8 +39,6 @@ import (
 	"minato/internal/node"
 	"minato/internal/proxy/spool"
 	"minato/internal/route"
-	"minato/internal/run/lifecycle"
-	"minato/internal/run/podcontrol"
 	"minato/internal/source"
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter"
@@ -47,6 +46,7 @@ import (
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/heap"
+	"minato/internal/sys/lifecycle"
 	"minato/internal/sys/wake"
 )
 

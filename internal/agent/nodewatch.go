@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"minato/internal/agent/allocator"
 	"minato/internal/model"
-	"minato/internal/run/allocator"
 	"minato/internal/source/kube"
 	"minato/internal/source/nodelist"
 	"minato/internal/statuswriter"

@@ -3,8 +3,8 @@ package agent
 import (
 	"context"
 
+	"minato/internal/agent/podcontrol"
 	"minato/internal/model"
-	"minato/internal/run/podcontrol"
 )
 
 // baseProcessState returns the information that the control socket can report even before the agent serves its node.
