@@ -111,7 +111,7 @@ container: build bin/base.tar ## write the container image of `minato up` to bin
 	go run ./deploy/image -cluster $(CONTAINER) bin/minato-image.tar $(ARCH)=$(BIN)
 
 manifests: ## write the plain manifests in deploy from the Helm chart
-	cd test/chart && go test -count=1 -run ThoseOfTheChart . -update
+	cd test/integration/chart && go test -count=1 -run ThoseOfTheChart . -update
 
 MKDOCS = scripts/setup docs && PYTHONDONTWRITEBYTECODE=1 MINATO_SITE_NAME='minato $(VERSION)' mkdocs
 docs: ## build the manual as a site with search, in bin/site; a broken link fails
@@ -136,7 +136,7 @@ under-test: $(if $(RELEASE),,build)
 	$(if $(RELEASE),install -D '$(RELEASE)/minato-linux-$(ARCH)' $(BIN))
 test-cluster conformance conformance-gateway: export MINATO_RELEASE = $(abspath $(RELEASE))
 
-# A suite that is asked for by name fails if it lacks privileges or a program; see internal/sys/testenv.
+# A suite that is asked for by name fails if it lacks privileges or a program; see test/kit/testenv.
 test-%: export CI = true
 stress stress-connections stress-ingress stress-instance oracle oracle-ingress conformance conformance-gateway: export CI = true
 
@@ -163,32 +163,32 @@ ci: ## the rest of CI: lint, race detector, kernel, chart, docs, browser, contai
 
 test-all: ## as root: run every suite that CI leaves out, in parts that can be resumed, and write docs/design/tests.md (a day); PARTS=regex, LIST=1
 	@scripts/setup ci
-	@go build -o bin/test-all.run ./test/all && exec bin/test-all.run -parts '$(PARTS)' $(if $(LIST),-list)
+	@go build -o bin/test-all.run ./test/cmd/all && exec bin/test-all.run -parts '$(PARTS)' $(if $(LIST),-list)
 
 test-race: build ## as root: the unit tests in full, the kubelet and `minato up` with the race detector, which `make ci` leaves out
 	@scripts/test-race
 
 test-netns: ## the real-kernel tests, in network namespaces of their own
-	go test -count=1 ./test/netns/... ./internal/sys/nfnl/... ./internal/dataplane/...
+	go test -count=1 ./test/kernel/dataplane/... ./internal/sys/nfnl/... ./internal/dataplane/...
 
 test-walkthrough: build ## the articles, step by step, on real containers; also the long walkthroughs that `make ci` leaves out
-	MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -parallel 3 -timeout 50m ./test/walkthrough/...
+	MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -parallel 3 -timeout 50m ./test/e2e/walkthrough/...
 
 test-walkthrough-dual: build ## the articles again, in instances of both IP families
-	MINATO_IP_FAMILY=dual MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 60m ./test/walkthrough/...
+	MINATO_IP_FAMILY=dual MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 60m ./test/e2e/walkthrough/...
 
 test-walkthrough-ipv6: build ## the articles again, in instances without IPv4; what needs it is skipped and says why
-	MINATO_IP_FAMILY=ipv6 MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 60m ./test/walkthrough/...
+	MINATO_IP_FAMILY=ipv6 MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 60m ./test/e2e/walkthrough/...
 
 test-container: container ## as root: run the image of `minato up` with runc
-	MINATO_CONTAINER=$(CURDIR)/bin/minato-image-linux-$(ARCH).tar go test -count=1 -v ./test/container
+	MINATO_CONTAINER=$(CURDIR)/bin/minato-image-linux-$(ARCH).tar go test -count=1 -v ./test/e2e/container
 
 test-helm: ## render charts for `explain --helm` with Helm 3 and 4
 	for v in 3 4; do helm=$$(scripts/helm $$v) && MINATO_HELM=$$helm go test -vet=off -count=1 -run Chart \
 		./internal/cli/client ./internal/gather/manifest/helm || exit; done
 
 images: ## make the test images from Debian packages
-	go run ./test/images
+	go run ./test/cmd/images
 
 ##@ Test on other systems and releases
 .PHONY: test-cluster test-vm test-packages test-apps test-shop test-observers test-installs test-upgrade cross
@@ -196,15 +196,15 @@ images: ## make the test images from Debian packages
 test-cluster: under-test ## test minato on clusters of kubeadm (needs micromamba); RUN=regex chooses tests; HOLD=1 keeps each cluster until Ctrl+C; RELEASE=bin/release
 	@scripts/setup cluster
 	@! echo TestKernelWithoutDup | grep -qE '$(RUN)' || scripts/setup vm
-	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) \
+	cd test/cluster/kubeadm && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) \
 		go test -count=1 -v -timeout $(if $(HOLD),0,3h) -run '$(RUN)' . $(if $(HOLD),-args -hold)
 
 test-vm: ## as root: use a release on Debian 12 and 13 and on arm64, in QEMU; RELEASE=bin/release, RUN=regex, SKIP=regex, HOLD=1
 	$(if $(RELEASE),,@$(MAKE) --no-print-directory release)
 	@scripts/setup vm
-	$(if $(RUN),,go run ./test/vm/prepare -all)
+	$(if $(RUN),,go run ./test/cmd/prepare -all)
 	MINATO_RELEASE=$(abspath $(or $(RELEASE),bin/release)) go test -vet=off -count=1 -v -timeout 0 -run '$(RUN)' \
-		-skip '$(SKIP)' ./test/vm $(if $(HOLD),-args -hold)
+		-skip '$(SKIP)' ./test/vm/release $(if $(HOLD),-args -hold)
 
 test-packages: $(if $(RELEASE),,build client) ## as root: install from the .deb, a clone and krew in namespaces, and run the README; RELEASE=bin/release
 	@scripts/test-setup
@@ -212,19 +212,19 @@ test-packages: $(if $(RELEASE),,build client) ## as root: install from the .deb,
 
 test-apps: build ## as root: use git, rclone, skopeo, psql and other programs of Debian 13 through Ingresses and a Gateway; RUN=regex
 	@scripts/setup image
-	MINATO_BIN=$(CURDIR)/$(BIN) go test -vet=off -count=1 -v -timeout 30m -run '$(or $(RUN),.)' ./test/apps
+	MINATO_BIN=$(CURDIR)/$(BIN) go test -vet=off -count=1 -v -timeout 30m -run '$(or $(RUN),.)' ./test/e2e/apps
 
 test-shop: build ## as root: plant twelve faults in a shop, and check that the dashboard names each (30 minutes); RUN=regex, HOLD=1, FLAGS=-healthy=1m
 	@scripts/setup cluster
-	MINATO_BIN=$(CURDIR)/$(BIN) go test -vet=off -count=1 -v -timeout $(if $(HOLD),0,90m) -run 'TestShop/$(RUN)' ./test/shop \
+	MINATO_BIN=$(CURDIR)/$(BIN) go test -vet=off -count=1 -v -timeout $(if $(HOLD),0,90m) -run 'TestShop/$(RUN)' ./test/kit/shop \
 		-args $(if $(HOLD),-hold) $(FLAGS)
 
 test-observers: ## as root: fail nodes among 120 real agents, and among 5,000 simulated ones (20 minutes); AGENTS=120, FLAGS=-idle=2m
 	MINATO_OBSERVERS=1 go test -count=1 -v -timeout 30m -run FiveThousand ./internal/loadbalancer/announce/heartbeat/observer
-	MINATO_OBSERVERS=$(or $(AGENTS),120) go test -vet=off -count=1 -v -timeout 30m ./test/observers -args $(FLAGS)
+	MINATO_OBSERVERS=$(or $(AGENTS),120) go test -vet=off -count=1 -v -timeout 30m ./test/stress/observers -args $(FLAGS)
 
 test-installs: build ## build MetalLB and other systems from source, install them on `minato up` and use them (20 minutes)
-	cd test/installs && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) \
+	cd test/e2e/installs && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) \
 		go test -count=1 -v -timeout 60m .
 
 test-upgrade: $(if $(RELEASE),,build) ## move a cluster from an earlier release to this one and back; FROM=COMMIT, else the last tag or commit; RELEASE=bin/release
@@ -238,25 +238,25 @@ cross: $(CNI) $(CRDS) ## check that the programs build for linux/arm64; without 
 
 conformance: under-test ## run upstream's conformance specs and write docs/reference/conformance.md (40 minutes); TARGET=up or agent, FOCUS=regex, SKIP=regex
 	@scripts/setup cluster
-	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 0 \
+	cd test/cluster/kubeadm && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 0 \
 		-run 'TestConformance/$(TARGET)' . -args -reports $(CURDIR)/bin/conformance -focus '$(FOCUS)' -skip '$(SKIP)'
-	$(if $(FOCUS),,go run ./test/conformance bin/conformance docs/reference/conformance.md $(TARGET))
+	$(if $(FOCUS),,go run ./test/cmd/conformancepage bin/conformance docs/reference/conformance.md $(TARGET))
 
 conformance-gateway: under-test ## run the Gateway API's suite and write docs/reference/conformance-gateway.yaml; TARGET=agent, RUN=regex, FLAGS
 	@scripts/setup cluster
-	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 0 \
+	cd test/cluster/kubeadm && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 0 \
 		-run 'TestGatewayConformance/$(or $(TARGET),up)' . -args -gateway-report $(CURDIR)/docs/reference/conformance-gateway.yaml \
 		-gateway-version '$(VERSION)' -focus '$(or $(RUN),$(FOCUS))' -gateway-flags '$(FLAGS)' $(if $(HOLD),-hold)
 
 oracle: ## kube-proxy's own tests against minato's plan, rules and packets, and kube-proxy itself as control (4 minutes)
-	cd test/oracle && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -v -timeout 20m ./...
+	cd test/oracle/kubeproxy && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -v -timeout 20m ./...
 
 oracle-dns: ## compare DNS with CoreDNS 1.15.0, answer by answer (a module of its own; builds CoreDNS)
-	cd test/oracle/dns && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -v -timeout 20m ./...
+	cd test/oracle/coredns && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -v -timeout 20m ./...
 
 oracle-ingress: ## as root: compare a class that was taken over with recordings of ingress-nginx; RUN=regex, FLAGS='-original ADDRESS ...'
 	@scripts/setup test
-	go test -count=1 -timeout 30m -run '$(or $(RUN),.)' ./test/nginxoracle -args $(FLAGS)
+	go test -count=1 -timeout 30m -run '$(or $(RUN),.)' ./test/oracle/nginx -args $(FLAGS)
 
 oracle-http2: ## run h2spec, the conformance tests for HTTP/2, against the Ingress proxy (a module of its own)
 	cd test/oracle/h2spec && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -v ./...
@@ -268,13 +268,13 @@ fuzz: ## fuzz every reader of foreign bytes, 5 minutes each (FUZZTIME=5m); RUN=r
 	scripts/fuzz '$(RUN)'
 
 stress: ## random changes, kills and errors for DURATION (10m); SEED=n does one again
-	go test -count=1 -v -timeout 0 -run Stress ./test/stress -args -duration $(or $(DURATION),10m) $(if $(SEED),-seed $(SEED))
+	go test -count=1 -v -timeout 0 -run Stress ./test/stress/services -args -duration $(or $(DURATION),10m) $(if $(SEED),-seed $(SEED))
 
 stress-connections: ## hold connections for DURATION (10m) while agents stall, nodes die and addresses move; SEED=n does one round again; MINATO_PREVIOUS=an earlier minato-agent
 	go test -count=1 -v -timeout 0 -run . ./test/stress/connections -args -duration $(or $(DURATION),10m) $(if $(SEED),-seed $(SEED))
 
 stress-ingress: ## use Ingresses for DURATION (30s) while endpoints, pods, certificates and routes change
-	go test -count=1 -v -timeout 0 ./test/agent -run EverythingChanges -args -changing $(or $(DURATION),30s)
+	go test -count=1 -v -timeout 0 ./test/kernel/agent -run EverythingChanges -args -changing $(or $(DURATION),30s)
 
 stress-instance: build ## kill minato and containerd 20 times each, 50 times up and down, 50 suspends, 150 pods, 100 power cuts, 200 changes of the host, a flood of the proxy (two hours); RUN=regex
 	MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -timeout 3h -v -run '$(RUN)' ./test/stress/instance -kills 20 -starts 50 \

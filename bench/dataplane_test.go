@@ -20,7 +20,7 @@ import (
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // The size of kubernetes/kubernetes#135639: 5,000 Services of 50 endpoints each.

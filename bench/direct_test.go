@@ -11,13 +11,13 @@ import (
 	"time"
 
 	"minato/internal/model"
-	"minato/test/spreading"
+	"minato/test/kit/directreturn"
 )
 
 // BenchmarkDirectHop compares a connection that the announcing node passes on with one of plain Local, in turns. The
 // CPU time is that of the client, the server and the kernel together. Run it with 1x.
 func BenchmarkDirectHop(b *testing.B) {
-	l := spreading.NewLAN(b, 2)
+	l := directreturn.NewLAN(b, 2)
 	client := l.Clients[0]
 	samples := map[string][]float64{}
 	for round := range 18 {
@@ -49,9 +49,9 @@ func BenchmarkDirectHop(b *testing.B) {
 func BenchmarkDirectChange(b *testing.B) {
 	for _, services := range []int{1, 1000} {
 		b.Run(fmt.Sprint(services), func(b *testing.B) {
-			l := spreading.NewLAN(b, 3)
+			l := directreturn.NewLAN(b, 3)
 			l.Edit(func(e *model.Editor) {
-				for i, at := 0, spreading.Addrs[0]; i < services; i, at = i+1, netip.AddrPortFrom(at.Addr().Next(), 80) {
+				for i, at := 0, directreturn.Addrs[0]; i < services; i, at = i+1, netip.AddrPortFrom(at.Addr().Next(), 80) {
 					e.SetService(l.Service(fmt.Sprint(i), "r r r", at))
 				}
 			})
@@ -59,7 +59,7 @@ func BenchmarkDirectChange(b *testing.B) {
 			node.Apply(l.Snapshot)
 			loaded, memory := time.Since(start), kernelMemory()-before
 			for i := 0; b.Loop(); i++ {
-				s := l.Service("0", []string{"r r rr", "r r r"}[i%2], spreading.Addrs[0])
+				s := l.Service("0", []string{"r r rr", "r r r"}[i%2], directreturn.Addrs[0])
 				l.Edit(func(e *model.Editor) { e.SetService(s) })
 				node.Apply(l.Snapshot)
 			}

@@ -20,7 +20,7 @@ import (
 	"minato/internal/dataplane/reset"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 const drainServices, drainFlows, drained = 10_000, 200_000, 1000

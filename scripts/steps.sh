@@ -46,7 +46,7 @@ print_durations() {
 count() {
   logs=$(mktemp -d)
   trap finish EXIT
-  go build -o "$logs/tally" ./test/tally
+  go build -o "$logs/tally" ./test/cmd/tally
   { steps || true; } | tee "${JSON:-/dev/null}" | "$logs/tally" "$@"
 }
 

@@ -16,7 +16,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"minato/test/feed"
+	"minato/test/kit/fakeapi"
 )
 
 // realAPI is the program bench/compare/api in the node's namespace.
@@ -35,7 +35,7 @@ func (w *world) startAPI(t *testing.T, store string) *realAPI {
 	a.api = w.start(t, peer{name: "api", args: func(_, _ string) []string {
 		// The API shares the CPUs with the program that is measured, so it trades memory for less work.
 		return []string{"env", "GOGC=300", program("api"), "-dir", store, "-kubeconfig", a.kubeconfig}
-	}}, feed.New())
+	}}, fakeapi.New())
 	a.api.await(t, "start the API", func() (err error) {
 		a.config, err = clientcmd.BuildConfigFromFlags("", a.kubeconfig)
 		return err

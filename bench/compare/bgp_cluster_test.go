@@ -15,7 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"minato/test/feed"
+	"minato/test/kit/fakeapi"
 )
 
 const (
@@ -48,7 +48,7 @@ func (s speaker) following() speaker {
 	return s
 }
 
-// startSpeaker connects a speaker to the real API instead of test/feed.
+// startSpeaker connects a speaker to the real API instead of test/kit/fakeapi.
 func (w *world) startSpeaker(t *testing.T, s speaker, a *realAPI) *running {
 	if s.follows {
 		create(t, a.core.CoordinationV1().Leases("kube-system"), &coordinationv1.Lease{
@@ -57,7 +57,7 @@ func (w *world) startSpeaker(t *testing.T, s speaker, a *realAPI) *running {
 				RenewTime: new(metav1.NowMicro())}})
 	}
 	args := func(_, dir string) []string { return s.argv(a.kubeconfig, dir) }
-	return w.start(t, peer{name: s.name, args: args}, feed.New())
+	return w.start(t, peer{name: s.name, args: args}, fakeapi.New())
 }
 
 // prepareBGP creates MetalLB's CRDs, and the objects without which a speaker does not start.

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
-	"minato/test/router"
+	"minato/test/kit/netnstest"
+	"minato/test/kit/router"
 )
 
 const nodeASN, routerASN = 64512, 64513

@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"minato/test/router"
+	"minato/test/kit/router"
 )
 
 // TestBGPRoutes checks that BIRD gets the same routes from minato-agent and from MetalLB's native speaker.

@@ -16,8 +16,8 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/netns/netnstest"
-	"minato/test/feed"
+	"minato/test/kit/fakeapi"
+	"minato/test/kit/netnstest"
 )
 
 // dnsSize is the cluster whose names are asked for.
@@ -129,7 +129,7 @@ func TestNewName(t *testing.T) {
 }
 
 // changeServices gives other Services other addresses, all the time.
-func changeServices(t *testing.T, api *feed.Server, rate int) (stop func()) {
+func changeServices(t *testing.T, api *fakeapi.Server, rate int) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() {

@@ -1,6 +1,6 @@
 // Package compare measures minato-agent beside the programs that do the same work: kube-proxy in its nftables and
 // iptables modes, CoreDNS 1.15.0, NSD, nginx, haproxy, Traefik and MetalLB's speaker. All of them get the same objects
-// from the same API (test/feed) or from a file, in the same run. `make bench-compare` prints the rows of
+// from the same API (test/kit/fakeapi) or from a file, in the same run. `make bench-compare` prints the rows of
 // bench/RESULTS.md:
 //
 //	TestNode         memory and processor time of a node, idle and while endpoints change
@@ -17,7 +17,7 @@
 //	TestBGP          how soon two routers have all routes, the speaker's memory, and what one change costs
 //	TestBGPRoutes    prints no rows, but checks that a router gets the same routes from minato and from MetalLB
 //
-// bench/kubeproxy pins the version of kube-proxy, and test/installs that of MetalLB. With -other-agents, other builds
+// bench/kubeproxy pins the version of kube-proxy, and test/e2e/installs that of MetalLB. With -other-agents, other builds
 // of minato-agent take turns with this one in TestProxies and TestConnections, which shows whether a change has made it
 // slower.
 //

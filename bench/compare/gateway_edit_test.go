@@ -18,7 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	traffic "minato/test/load"
+	traffic "minato/test/kit/load"
 )
 
 var (

@@ -16,8 +16,8 @@ import (
 	gatewayclient "sigs.k8s.io/gateway-api/pkg/client/clientset/versioned/typed/apis/v1"
 
 	"minato/internal/model"
-	"minato/internal/sys/netns/netnstest"
-	"minato/test/feed"
+	"minato/test/kit/fakeapi"
+	"minato/test/kit/netnstest"
 )
 
 // gateway is a Gateway with its routes and its proxy.
@@ -80,7 +80,7 @@ func (g *gateway) start(t *testing.T) (took time.Duration) {
 		p = p.onOneProcessor()
 	}
 	preload(t, g.program)
-	g.proxy = runningProxy{httpProxy{name: g.name, plain: listenerPort}, g.cluster.start(t, p, feed.New())}
+	g.proxy = runningProxy{httpProxy{name: g.name, plain: listenerPort}, g.cluster.start(t, p, fakeapi.New())}
 	if g.controller == model.GatewayController {
 		g.proxy.plain = g.targetPort(t)
 	}

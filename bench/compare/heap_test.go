@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 var heapProfiles = flag.String("heap-profiles", "",

@@ -14,7 +14,7 @@ import (
 	"net/netip"
 	"time"
 
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // All proxies are measured with TLS 1.3 and these parameters. Their own preferences differ, and so would the costs.

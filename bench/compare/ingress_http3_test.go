@@ -25,8 +25,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"minato/internal/sys/netns/netnstest"
-	"minato/test/feed"
+	"minato/test/kit/fakeapi"
+	"minato/test/kit/netnstest"
 )
 
 // http3QUIC is compared only with Traefik, which has the same library. Debian's h2load lacks it, so the clients run in
@@ -52,7 +52,7 @@ func compareHTTP3(t *testing.T, proxies []httpProxy, cases []requestCase) {
 			}
 		}
 	}
-	s := newSiteWith(t, proxies, 1, func(api *feed.Server) {
+	s := newSiteWith(t, proxies, 1, func(api *fakeapi.Server) {
 		api.Selectors = true // or the watch of one ConfigMap gets all of them
 		class := ingressClass()
 		class.Spec.Parameters = &networkingv1.IngressClassParametersReference{Kind: "ConfigMap", Name: "parameters",

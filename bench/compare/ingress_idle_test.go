@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 var (

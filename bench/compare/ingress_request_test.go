@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // requestCase is a load of clients that keep their connections, and each wait for an answer before they ask again.

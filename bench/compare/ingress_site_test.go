@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
-	"minato/test/feed"
+	"minato/test/kit/fakeapi"
+	"minato/test/kit/netnstest"
 )
 
 // The sizes of the backend's pages, which are also their names.
@@ -52,11 +52,11 @@ func newEmptySite(t *testing.T, routes int) *site {
 }
 
 func newSite(t *testing.T, proxies []httpProxy, routes int) *site {
-	return newSiteWith(t, proxies, routes, func(*feed.Server) {})
+	return newSiteWith(t, proxies, routes, func(*fakeapi.Server) {})
 }
 
 // newSiteWith lets change set further objects before the proxies start.
-func newSiteWith(t *testing.T, proxies []httpProxy, routes int, change func(*feed.Server)) *site {
+func newSiteWith(t *testing.T, proxies []httpProxy, routes int, change func(*fakeapi.Server)) *site {
 	s := newEmptySite(t, routes)
 	api := withIngresses(size{1, 1}.api(), routes)
 	change(api)
@@ -114,7 +114,7 @@ func (s *site) startBackend(t *testing.T) {
 	}
 `, connectionPort, serverPort, s.pages, request, smallPage))...)
 	}}
-	(&world{node: s.server}).start(t, backend, feed.New())
+	(&world{node: s.server}).start(t, backend, fakeapi.New())
 }
 
 func (s *site) waitForHost(t *testing.T, p runningProxy, host string) {

@@ -14,12 +14,12 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"minato/test/feed"
+	"minato/test/kit/fakeapi"
 )
 
 // large is a cluster of simulated Nodes, each with an agent. Node 0 is the one on which the peers run.
 type large struct {
-	*feed.Server
+	*fakeapi.Server
 	nodes int
 }
 

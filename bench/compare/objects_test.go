@@ -11,7 +11,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"minato/test/feed"
+	"minato/test/kit/fakeapi"
 )
 
 // size is a number of Services and of endpoints of each.
@@ -79,8 +79,8 @@ func (s size) middle() int { return s.services / 2 }
 func (s size) last() int   { return s.services - 1 }
 
 // api serves the objects of a size.
-func (s size) api() *feed.Server {
-	api := feed.New()
+func (s size) api() *fakeapi.Server {
+	api := fakeapi.New()
 	api.Set(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: nodeName},
 		Spec:   corev1.NodeSpec{PodCIDR: podRange, PodCIDRs: []string{podRange}},
 		Status: corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: nodeAddr}}}})
@@ -108,7 +108,7 @@ func (s size) api() *feed.Server {
 func host(i int) string { return fmt.Sprintf("h%05d.example.com", i) }
 
 // withIngresses adds one Ingress for each host.
-func withIngresses(api *feed.Server, routes int) *feed.Server {
+func withIngresses(api *fakeapi.Server, routes int) *fakeapi.Server {
 	api.Set(ingressClass())
 	for i := range routes {
 		api.Set(ingress(i))

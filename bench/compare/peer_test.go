@@ -21,7 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // peer is a program that is compared.

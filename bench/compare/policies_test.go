@@ -16,8 +16,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"minato/internal/sys/netns/netnstest"
-	"minato/test/feed"
+	"minato/test/kit/fakeapi"
+	"minato/test/kit/netnstest"
 )
 
 var (
@@ -58,8 +58,8 @@ func policyPod(i int, gate string) *corev1.Pod {
 }
 
 // policyAPI has n workloads. The first ones have a policy, which admits the next one and lets it reach the one before.
-func policyAPI(n, policies int) *feed.Server {
-	api := feed.New()
+func policyAPI(n, policies int) *fakeapi.Server {
+	api := fakeapi.New()
 	api.Set(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default"}},
 		&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: nodeName}, Spec: corev1.NodeSpec{PodCIDR: podRange},
 			Status: corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: nodeAddr}}}})

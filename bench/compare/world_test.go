@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // world is a node with a client and a server behind it.

@@ -21,8 +21,8 @@ import (
 	"github.com/miekg/dns"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
-	"minato/test/world"
+	"minato/test/kit/netnstest"
+	"minato/test/kit/world"
 )
 
 const (

@@ -19,8 +19,8 @@ import (
 
 	"minato/internal/statuswriter"
 	"minato/internal/sys/netns"
-	"minato/test/load"
-	"minato/test/world"
+	"minato/test/kit/load"
+	"minato/test/kit/world"
 )
 
 var (

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"minato/test/load"
-	"minato/test/world"
+	"minato/test/kit/load"
+	"minato/test/kit/world"
 )
 
 // BenchmarkNamesAfterCrash is how long after the start of `minato up`, behind a kill -9, a question of the node is lost

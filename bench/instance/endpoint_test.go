@@ -16,7 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/sys/netns"
-	"minato/test/world"
+	"minato/test/kit/world"
 )
 
 // monitor listens to what is committed to the nf_tables of a namespace.

@@ -14,7 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"minato/test/world"
+	"minato/test/kit/world"
 )
 
 // BenchmarkExplain compares `explain --kubeconfig` with the command that a user would run instead, on 10,000 Services

@@ -16,8 +16,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/testenv"
-	"minato/test/world"
+	"minato/test/kit/testenv"
+	"minato/test/kit/world"
 )
 
 // The window must be a multiple of 5 minutes, because the status of nodes and the compaction write that often.

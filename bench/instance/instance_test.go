@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"minato/test/world"
+	"minato/test/kit/world"
 )
 
 // took finds a step of `minato up` by its name in what it printed.

@@ -14,7 +14,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"minato/test/world"
+	"minato/test/kit/world"
 )
 
 func client(b *testing.B, w *world.World) kubernetes.Interface {

@@ -17,8 +17,8 @@ import (
 
 	"minato/internal/run/instance"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
-	"minato/test/world"
+	"minato/test/kit/netnstest"
+	"minato/test/kit/world"
 )
 
 // program is a process whose growth BenchmarkChurn follows.

@@ -15,7 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"minato/test/world"
+	"minato/test/kit/world"
 )
 
 var loopPatches = flag.Int("loop.patches", 1800, "patches of BenchmarkLoopingConfigMap")

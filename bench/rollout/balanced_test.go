@@ -6,7 +6,7 @@ import (
 	"context"
 	"testing"
 
-	"minato/test/balancing"
+	"minato/test/kit/balancing"
 )
 
 // BenchmarkBalancedRollout rolls a DaemonSet over b.N times for each kind of connection to a load balancer address.

@@ -19,9 +19,9 @@ import (
 	"time"
 
 	"minato/internal/cluster/nodes"
-	"minato/internal/sys/netns/netnstest"
-	"minato/test/load"
-	"minato/test/world"
+	"minato/test/kit/load"
+	"minato/test/kit/netnstest"
+	"minato/test/kit/world"
 )
 
 const sources = 8

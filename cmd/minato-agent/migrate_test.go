@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// test/chart checks that the chart makes this file of the values that `migrate ingress` prints.
+// test/integration/chart checks that the chart makes this file of the values that `migrate ingress` prints.
 func TestTheSettingsThatMigrateIngressPrintsAreAccepted(t *testing.T) {
 	text, err := os.ReadFile("../../internal/migrate/ingress/testdata/agent.yaml")
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"minato/internal/agent"
-	"minato/test/promises"
+	"minato/test/kit/promises"
 )
 
 func TestPromisesOfFlags(t *testing.T) {

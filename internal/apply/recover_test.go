@@ -22,7 +22,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/source/dryrun"
-	"minato/internal/source/file"
+	"minato/test/kit/filesource"
 )
 
 // fragile is a Programmer and an Observer that panics once in one phase, while it holds its lock.
@@ -61,7 +61,7 @@ func (f *fragile) Publish(context.Context, *model.Snapshot, func(model.ServiceNa
 // start runs a Loop for a Builder that has read everything, until the test ends.
 func start(t *testing.T, cfg apply.Config, prepare func(*source.Builder)) (*source.Builder, *status.Board) {
 	b := source.NewBuilder()
-	new(file.Objects).Populate(b)
+	new(filesource.Objects).Populate(b)
 	prepare(b)
 	cfg.Source, cfg.Board, cfg.Log, cfg.Node.Name = b, new(status.Board), slog.New(slog.DiscardHandler), "node1"
 	go apply.New(cfg).Run(t.Context())

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 const clientProgram = module + "cmd/kubectl-minato"

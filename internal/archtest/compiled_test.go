@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // Kubernetes' packages take minutes to compile. These tests keep `make ci` from compiling them more often.

@@ -262,11 +262,11 @@ func TestMessagesNamePagesAndSectionsThatExist(t *testing.T) {
 
 var metricNamed = regexp.MustCompile(`\b(?:minato|kubeproxy|coredns)_[a-z_]*[a-z]\b`)
 
-// Some names are put together at run time. They come from test/promises, which other tests compare with the collectors.
+// Some names are put together at run time. They come from test/kit/promises, which other tests compare with the collectors.
 func TestTheReferenceHasExactlyTheMetrics(t *testing.T) {
 	code := literals(t)
 	for _, list := range []string{"metrics", "metrics-described"} {
-		code = append(code, read(t, "test/promises/"+list+".txt"))
+		code = append(code, read(t, "test/kit/promises/"+list+".txt"))
 	}
 	names := func(s string) []string {
 		return slices.Compact(slices.Sorted(slices.Values(metricNamed.FindAllString(s, -1))))

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // listed is a package as `go list` prints it.

@@ -20,7 +20,7 @@ import (
 
 	"minato/internal/cli/client"
 	"minato/internal/run/instance"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // execute runs a command line and returns its output and its error.

@@ -8,7 +8,7 @@ import (
 
 	"minato/internal/run/instance"
 	"minato/internal/sys/controlsocket"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 func TestEveryShellGetsACompletion(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"minato/internal/cli/client"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 func TestAFileIsNamedAlsoInErrorsAboutSeveralFlags(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"minato/internal/migrate/preflight"
 	"minato/internal/run/instance"
 	"minato/internal/sys/controlsocket"
-	"minato/test/promises"
+	"minato/test/kit/promises"
 )
 
 func TestPromisesOfCommandsAndFlags(t *testing.T) {

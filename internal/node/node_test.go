@@ -20,8 +20,8 @@ import (
 	"minato/internal/source"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
+	"minato/test/kit/netnstest"
 )
 
 // config is for a node without any parts, in a namespace of its own.

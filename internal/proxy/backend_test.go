@@ -8,7 +8,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/proxy/message"
-	"minato/internal/proxy/proxytest"
+	"minato/test/kit/proxytest"
 )
 
 const hello = proxytest.HelloResponse

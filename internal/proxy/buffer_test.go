@@ -16,7 +16,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/proxy/spool"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // buffering serves host x with buffered requests. A client can get 2 MB of the folder.

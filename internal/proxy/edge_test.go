@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"minato/internal/model"
-	"minato/internal/proxy/proxytest"
 	"minato/internal/route"
+	"minato/test/kit/proxytest"
 )
 
 // besideNginx runs a check against minato and against nginx, each in front of a backend of its own. Backends may be

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"minato/internal/model"
-	"minato/internal/proxy/proxytest"
 	"minato/internal/proxy/wire"
+	"minato/test/kit/proxytest"
 )
 
 // The tests in this file are about habits of net/http that must not show.

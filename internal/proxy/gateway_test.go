@@ -13,7 +13,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/route"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 func TestPortsOfGatewaysOpenAndCloseOneByOne(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/file"
+	"minato/test/kit/filesource"
 )
 
 // site is a world whose snapshots come from YAML.
@@ -33,7 +33,7 @@ func startSite(t testing.TB, change func(*Config)) *site {
 func (s *site) load(documents ...string) *model.Snapshot {
 	s.t.Helper()
 	all := object("GatewayClass", "minato", "controllerName: "+model.GatewayController) + strings.Join(documents, "")
-	var objects file.Objects
+	var objects filesource.Objects
 	if err := objects.Parse("test", []byte(all)); err != nil {
 		s.t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 	"minato/internal/source"
 )
 
-// These tests have what test/nginxoracle cannot show: connections that outlive a change, and several classes.
+// These tests have what test/oracle/nginx cannot show: connections that outlive a change, and several classes.
 
 const ownClass = "---\n{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: minato}, " +
 	"spec: {controller: minato.io/ingress}}\n"

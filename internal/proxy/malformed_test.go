@@ -13,8 +13,8 @@ import (
 	h2 "golang.org/x/net/http2"
 
 	"minato/internal/model"
-	"minato/internal/proxy/proxytest"
 	"minato/internal/route"
+	"minato/test/kit/proxytest"
 )
 
 // askFrames sends one request over HTTP/2, and describes the first frame of its answer.

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/crypto/ocsp"
 )
 
-// These tests have a fake clock and no network. test/ingress has a responder behind a socket.
+// These tests have a fake clock and no network. test/kernel/ingress has a responder behind a socket.
 
 type signer struct {
 	*x509.Certificate

@@ -5,7 +5,7 @@ package proxy
 import (
 	"testing"
 
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 func TestNoneOf100000CallsOfGRPCIsLostOrRepeated(t *testing.T) {

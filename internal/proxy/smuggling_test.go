@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"minato/internal/proxy/proxytest"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/proxytest"
+	"minato/test/kit/testenv"
 )
 
 const next = proxytest.ClosingRequest

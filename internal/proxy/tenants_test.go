@@ -15,7 +15,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/source"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // ingressOf is an Ingress whose host leads to a Service. Annotations are written without the prefix of ingress-nginx.

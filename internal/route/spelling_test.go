@@ -16,7 +16,7 @@ import (
 	"minato/internal/route"
 	"minato/internal/route/table"
 	"minato/internal/source"
-	"minato/internal/source/file"
+	"minato/test/kit/filesource"
 )
 
 // target is a path of a Service, as one kind of server reads it.
@@ -137,7 +137,7 @@ const commonObjects = `{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayC
 
 func planOf(t *testing.T, documents []string) *route.Plan {
 	t.Helper()
-	var objects file.Objects
+	var objects filesource.Objects
 	if err := objects.Parse("test", []byte(commonObjects+"\n---\n"+strings.Join(documents, "\n---\n"))); err != nil {
 		t.Fatal(err)
 	}

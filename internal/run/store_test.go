@@ -10,8 +10,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"minato/internal/apply/status"
-	"minato/internal/cluster/apiserver/apiservertest"
 	"minato/internal/cluster/apiserver/store"
+	"minato/test/kit/apiservertest"
 )
 
 func TestAFullStoreIsAProblemUntilObjectsAreDeleted(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"minato/internal/route"
 	"minato/internal/route/table"
 	"minato/internal/source"
-	"minato/internal/source/file"
+	"minato/test/kit/filesource"
 )
 
 // tlsSecrets returns Secrets whose names say what they have, in the namespaces default and other.
@@ -74,7 +74,7 @@ func (h tlsHost) snapshot(t *testing.T) *model.Snapshot {
 	}
 	b := source.NewBuilder()
 	b.Update(func(b *source.Batch) { b.Restrictions.TakeOverClass, b.Restrictions.TakeOverDefaults = "nginx", h.key })
-	var objects file.Objects
+	var objects filesource.Objects
 	if err := objects.Parse("test", []byte(text)); err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/source/dryrun"
-	"minato/internal/source/file"
+	"minato/test/kit/filesource"
 )
 
 // noPanic fails if a guard has caught a panic.
@@ -87,13 +87,13 @@ const fuzzBase = `
 `
 
 // parsedBase saves half of the time of a fuzzer.
-var parsedBase = sync.OnceValues(func() (all file.Objects, err error) {
+var parsedBase = sync.OnceValues(func() (all filesource.Objects, err error) {
 	err = all.Parse("base", []byte(fuzzBase))
 	return all, err
 })
 
 // loadFields reads fuzzBase with the objects.
-func loadFields(t *testing.T, objects ...fields) *file.Objects {
+func loadFields(t *testing.T, objects ...fields) *filesource.Objects {
 	t.Helper()
 	all, err := parsedBase()
 	if err != nil {

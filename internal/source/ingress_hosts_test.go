@@ -9,7 +9,7 @@ import (
 	"minato/internal/route"
 	"minato/internal/route/table"
 	"minato/internal/source"
-	"minato/internal/source/file"
+	"minato/test/kit/filesource"
 )
 
 // tenantIngress is an Ingress from the given year in a namespace, whose Service has the name of that namespace.
@@ -39,7 +39,7 @@ func planTenants(t *testing.T, b *source.Builder, all ...tenantIngress) *route.P
 		text += ing.String()
 	}
 
-	var objects file.Objects
+	var objects filesource.Objects
 	if err := objects.Parse("test", []byte(text)); err != nil {
 		t.Fatal(err)
 	}

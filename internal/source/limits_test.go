@@ -11,8 +11,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"minato/internal/source"
-	"minato/internal/source/file"
 	"minato/internal/source/ingress"
+	"minato/test/kit/filesource"
 )
 
 // numbered returns n texts. In the format, # stands for the number, and @ for two bytes of an address.
@@ -89,7 +89,7 @@ func TestObjectsThatWouldTakeTooMuchAreRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := new(file.Objects).Parse("large", text); err == nil || !strings.Contains(err.Error(), c.want) {
+		if err := new(filesource.Objects).Parse("large", text); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("got %v, want an error with %q", err, c.want)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/file"
 	"minato/internal/source/gateway"
+	"minato/test/kit/filesource"
 )
 
 const protectionFilter = "{type: ExtensionRef, extensionRef: {group: '', kind: ConfigMap, name: p}}"
@@ -30,7 +30,7 @@ func routeWithFilters(filters string) string {
 // populateRoute gives b a Gateway, a route with these filters, and the ConfigMap and Secret for protectionFilter.
 func populateRoute(t *testing.T, b *source.Builder, filters string) {
 	t.Helper()
-	var objects file.Objects
+	var objects filesource.Objects
 	err := objects.Parse("cluster", []byte(routeWithFilters(filters)+"\n---\n"+gatewayClassManifest+"\n---\n"+gatewayManifest+`
 ---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: p}, data: {auth-type: basic, auth-secret: users}}

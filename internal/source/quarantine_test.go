@@ -15,9 +15,9 @@ import (
 	"minato/internal/route/table"
 	"minato/internal/source"
 	"minato/internal/source/dryrun"
-	"minato/internal/source/file"
 	"minato/internal/source/ingress"
 	"minato/internal/source/metallb"
+	"minato/test/kit/filesource"
 )
 
 // The panics of these tests come from converters and Planners that the tests pass in, as the program passes its own.
@@ -25,7 +25,7 @@ import (
 // cluster is a Builder that has read everything, with minato's IngressClass and an open Ingress for all of shop.test.
 func cluster(t testing.TB) *source.Builder {
 	t.Helper()
-	var o file.Objects
+	var o filesource.Objects
 	err := o.Parse("cluster", []byte(`{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: minato},
   spec: {controller: minato.io/ingress}}`))
 	if err != nil {
@@ -256,7 +256,7 @@ func TestPasswordsThatCannotBeReadCloseTheirIngressAndAreNotQuoted(t *testing.T)
 func TestAConfigMapOfIngressNginxThatCannotBeReadClosesItsClass(t *testing.T) {
 	b := source.NewBuilder()
 	b.Update(func(b *source.Batch) { b.Restrictions.TakeOverClass = "nginx" })
-	new(file.Objects).Populate(b)
+	new(filesource.Objects).Populate(b)
 	adopted := shop("open", "/")
 	adopted.Annotations["kubernetes.io/ingress.class"] = "nginx"
 	readIngress(b, adopted, works(ingress.Convert))

@@ -17,7 +17,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/source"
-	"minato/internal/source/file"
+	"minato/test/kit/filesource"
 )
 
 var heapProfiles = flag.String("heap-profiles", "", "folder for the profiles of the tests of the live heap")
@@ -123,7 +123,7 @@ func TestTheLiveHeapOfAServiceInDNS(t *testing.T) {
 }
 
 func fillRoutes(t *testing.T, b *source.Builder, manifest string, routes int) {
-	var all file.Objects
+	var all filesource.Objects
 	text := fmt.Appendln(nil, routeParents, "\n---", repeated(routes, manifest, "\n---"))
 	if err := all.Parse("routes", text); err != nil {
 		t.Fatal(err)

@@ -13,8 +13,8 @@ import (
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/source"
-	"minato/internal/source/file"
 	"minato/internal/source/ingress"
+	"minato/test/kit/filesource"
 )
 
 func oneOf[T any](r *rand.Rand, all ...T) T { return all[r.IntN(len(all))] }
@@ -97,7 +97,7 @@ func TestRoutesThatShareTheirParentsKeepTheirHostnames(t *testing.T) {
 {apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web, namespace: %s},
   spec: {parentRefs: [{name: edge, namespace: default}], hostnames: [%[1]s.test, %[1]s.example]}}`, namespace)
 	}
-	var objects file.Objects
+	var objects filesource.Objects
 	if err := objects.Parse("routes", []byte(manifest)); err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 
 	"minato/internal/source"
-	"minato/internal/source/file"
+	"minato/test/kit/filesource"
 )
 
 var update = flag.Bool("update", false, "write what comes out into the scripts")
@@ -51,7 +51,7 @@ func runScript(t *testing.T, script string) {
 			continue
 		}
 		steps++
-		var objects file.Objects
+		var objects filesource.Objects
 		if err := objects.Parse(f.Name, f.Data); err != nil {
 			t.Fatal(err)
 		}

@@ -14,14 +14,14 @@ import (
 	"minato/internal/apply/status"
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/file"
+	"minato/test/kit/filesource"
 )
 
 func TestAMissingDefaultCertificateIsLoggedOncePerChange(t *testing.T) {
 	b, board, log := source.NewBuilder(), new(status.Board), new(bytes.Buffer)
 	name := model.ObjectName{Namespace: "infra", Name: "wildcard"}
 	b.Update(func(b *source.Batch) { b.Restrictions.DefaultCertificate = name })
-	if _, err := file.Load(b); err != nil {
+	if _, err := filesource.Load(b); err != nil {
 		t.Fatal(err)
 	}
 	writer := NewIngressWriter(IngressConfig{API: API{Client: fake.NewClientset(), Source: b, Board: board,

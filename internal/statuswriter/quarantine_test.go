@@ -13,8 +13,8 @@ import (
 	"minato/internal/apply/status"
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/file"
 	"minato/internal/statuswriter"
+	"minato/test/kit/filesource"
 )
 
 func TestAnObjectThatIsSetAsideGetsAnEventFromEveryKindOfProcess(t *testing.T) {
@@ -29,7 +29,7 @@ func TestAnObjectThatIsSetAsideGetsAnEventFromEveryKindOfProcess(t *testing.T) {
 func TestAWriterTriesAgainAfterAPanic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, events := source.NewBuilder(), new(recorder)
-		new(file.Objects).Populate(b)
+		new(filesource.Objects).Populate(b)
 		api := statuswriter.API{Client: fake.NewClientset(), Source: b, Board: new(status.Board), Events: events,
 			Log: slog.New(slog.DiscardHandler)}
 		panics := 1

@@ -23,7 +23,7 @@ import (
 	"minato/internal/inspect/show"
 	"minato/internal/model"
 	"minato/internal/route"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // marker matches the start and the end of every part of a planted credential. So it also finds one that was shortened,

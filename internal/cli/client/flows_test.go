@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/test/podapi"
+	"minato/test/kit/podapi"
 )
 
 // runFlows runs `minato flows` against an instance, which has these responses besides its nodes and connections.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/testenv"
-	"minato/internal/text/scripttest"
+	"minato/test/kit/scripttest"
+	"minato/test/kit/testenv"
 )
 
 var update = flag.Bool("update", false, "write what comes out into the scripts")

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/cluster/nodes"
-	"minato/internal/sys/testenv"
 	"minato/internal/text/checklist"
+	"minato/test/kit/testenv"
 )
 
 // fake is a machine whose properties are all set by the test.

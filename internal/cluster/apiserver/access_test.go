@@ -20,8 +20,8 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"minato/internal/cluster/apiserver"
-	"minato/internal/cluster/apiserver/apiservertest"
 	"minato/internal/cluster/apiserver/store"
+	"minato/test/kit/apiservertest"
 )
 
 // bearer returns a client that has only a token, which may be empty.

@@ -21,7 +21,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"minato/internal/cluster/apiserver"
-	"minato/internal/cluster/apiserver/apiservertest"
+	"minato/test/kit/apiservertest"
 )
 
 // warned returns a client with all permissions, and a recorder of the warnings that it gets.

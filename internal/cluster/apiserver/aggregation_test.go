@@ -17,7 +17,7 @@ import (
 	"k8s.io/kube-aggregator/pkg/controllers/autoregister"
 
 	"minato/internal/cluster/apiserver"
-	"minato/internal/cluster/apiserver/apiservertest"
+	"minato/test/kit/apiservertest"
 )
 
 // serveFruit serves the API group fruit.test. The name of the only apple is that of the user, as the API forwards it.

@@ -20,9 +20,9 @@ import (
 	"k8s.io/kubernetes/pkg/registry/core/service/ipallocator"
 
 	"minato/internal/cluster/apiserver"
-	"minato/internal/cluster/apiserver/apiservertest"
 	"minato/internal/cluster/apiserver/pki"
 	"minato/internal/cluster/apiserver/store"
+	"minato/test/kit/apiservertest"
 )
 
 func TestFirstStartIsReadyWithTheSystemsObjects(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/net/http2"
 
-	"minato/internal/cluster/apiserver/apiservertest"
+	"minato/test/kit/apiservertest"
 )
 
 // Upstream sets these limits through golang.org/x/net/http2, which passes them on to net/http. Without them, a client

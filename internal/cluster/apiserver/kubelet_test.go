@@ -26,7 +26,7 @@ import (
 	criremote "k8s.io/cri-streaming/pkg/streaming/remotecommand"
 
 	"minato/internal/cluster/apiserver"
-	"minato/internal/cluster/apiserver/apiservertest"
+	"minato/test/kit/apiservertest"
 )
 
 const (

@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"minato/internal/cluster/apiserver"
-	"minato/internal/cluster/apiserver/apiservertest"
+	"minato/test/kit/apiservertest"
 )
 
 func TestUnusedCustomResourceIsDormantUntilItsFirstObject(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"minato/internal/cluster/apiserver/apiservertest"
+	"minato/test/kit/apiservertest"
 )
 
 func TestADeletedDefaultStorageClassDoesNotComeBack(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"k8s.io/metrics/pkg/apis/metrics/v1beta1"
 	metricsclient "k8s.io/metrics/pkg/client/clientset/versioned"
 
-	"minato/internal/cluster/apiserver/apiservertest"
+	"minato/test/kit/apiservertest"
 )
 
 // TestMetricsComeFromTheKubelets queries metrics.k8s.io like kubectl top. The second node does not answer.

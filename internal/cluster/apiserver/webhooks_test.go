@@ -21,8 +21,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"minato/internal/cluster/apiserver"
-	"minato/internal/cluster/apiserver/apiservertest"
 	"minato/internal/cluster/apiserver/pki"
+	"minato/test/kit/apiservertest"
 )
 
 const hookAddr = "10.96.0.50"

@@ -8,9 +8,9 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"minato/internal/cluster/apiserver/apiservertest"
 	"minato/internal/model"
 	"minato/internal/source/kube"
+	"minato/test/kit/apiservertest"
 )
 
 func TestATrackerThatHasAwaitedTheLastWriteHasEveryObject(t *testing.T) {

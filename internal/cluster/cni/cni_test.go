@@ -20,7 +20,7 @@ import (
 
 	"minato/internal/cluster/cni/plugin"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // attacher records its requests and returns err.

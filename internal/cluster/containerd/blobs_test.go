@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 
-	"minato/internal/cluster/containerd/containerdtest"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/containerdtest"
+	"minato/test/kit/testenv"
 )
 
 // download does what a pull does with a blob, up to its last byte or up to its commit.

@@ -18,9 +18,9 @@ import (
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"minato/internal/cluster/containerd"
-	"minato/internal/cluster/containerd/containerdtest"
 	"minato/internal/cluster/images"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/containerdtest"
+	"minato/test/kit/testenv"
 )
 
 func TestMain(m *testing.M) { containerdtest.Main(m) }

@@ -12,8 +12,8 @@ import (
 	mount "k8s.io/mount-utils"
 
 	"minato/internal/cluster/containerd"
-	"minato/internal/cluster/containerd/containerdtest"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/containerdtest"
+	"minato/test/kit/testenv"
 )
 
 func TestStopRemovesWhatContainersHaveWrittenAlsoWhenContainerdIsDead(t *testing.T) {

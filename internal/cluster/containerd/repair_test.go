@@ -12,9 +12,9 @@ import (
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"minato/internal/cluster/containerd"
-	"minato/internal/cluster/containerd/containerdtest"
 	"minato/internal/cluster/images"
 	"minato/internal/cluster/images/unpack"
+	"minato/test/kit/containerdtest"
 )
 
 // pauseFile returns the unpacked pause program.

@@ -16,7 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/keyutil"
 
-	"minato/internal/cluster/apiserver/apiservertest"
+	"minato/test/kit/apiservertest"
 )
 
 func TestApprovedCertificateIdentifiesItsUser(t *testing.T) {

@@ -15,10 +15,10 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"minato/internal/cluster/apiserver"
-	"minato/internal/cluster/apiserver/apiservertest"
 	"minato/internal/cluster/controllers"
 	"minato/internal/cluster/localpv"
 	"minato/internal/cluster/scheduler"
+	"minato/test/kit/apiservertest"
 )
 
 // start runs the API, the controllers and the scheduler until the test ends.

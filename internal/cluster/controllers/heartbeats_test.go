@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	nodeutil "k8s.io/component-helpers/node/util"
 
-	"minato/internal/cluster/apiserver/apiservertest"
+	"minato/test/kit/apiservertest"
 )
 
 func TestANodeStaysReadyWhenTheClockIsSetBack(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
-	"minato/internal/cluster/apiserver/apiservertest"
+	"minato/test/kit/apiservertest"
 )
 
 func claimSpec(class *string, modes ...corev1.PersistentVolumeAccessMode) corev1.PersistentVolumeClaimSpec {

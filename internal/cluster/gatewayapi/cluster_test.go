@@ -22,10 +22,10 @@ import (
 	"sigs.k8s.io/gateway-api/pkg/consts"
 
 	"minato/internal/cluster/apiserver"
-	"minato/internal/cluster/apiserver/apiservertest"
 	"minato/internal/cluster/gatewayapi"
 	"minato/internal/cluster/gatewayapi/bundle"
 	"minato/internal/model"
+	"minato/test/kit/apiservertest"
 )
 
 const (

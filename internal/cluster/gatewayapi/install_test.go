@@ -12,9 +12,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/gateway-api/pkg/consts"
 
-	"minato/internal/cluster/apiserver/apiservertest"
 	"minato/internal/cluster/gatewayapi"
 	"minato/internal/model"
+	"minato/test/kit/apiservertest"
 )
 
 func TestClusterOfAnEarlierReleaseGetsTheCRDsAndTheClass(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/layout"
 	"github.com/klauspost/compress/zstd"
 
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // loadBytes loads an archive from a file whose name says nothing about its format.

@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"testing"
 
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 func TestMergeGivesAwayOnlyWhatItCreates(t *testing.T) {

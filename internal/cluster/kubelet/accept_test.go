@@ -6,7 +6,7 @@ import (
 	"net"
 	"testing"
 
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 func TestConnectionsThatNobodyHasAcceptedAreSeen(t *testing.T) {

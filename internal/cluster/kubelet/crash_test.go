@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	clienttesting "k8s.io/client-go/testing"
 
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // life is what a pod goes through from its creation to its end, on a bench that may be reborn at any moment.

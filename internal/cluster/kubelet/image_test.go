@@ -25,9 +25,9 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"minato/internal/cluster/cni"
-	"minato/internal/cluster/containerd/containerdtest"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/containerdtest"
+	"minato/test/kit/testenv"
 )
 
 var buildPod = sync.OnceValues(func() ([]byte, error) {

@@ -15,7 +15,7 @@ import (
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // exec runs a command in a pod's container and fails the test if it fails.

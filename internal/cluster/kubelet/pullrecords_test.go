@@ -12,7 +12,7 @@ import (
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/kubernetes/pkg/credentialprovider"
 
-	"minato/internal/cluster/kubelet/fakecri"
+	"minato/test/kit/fakecri"
 )
 
 func loginFrom(secretUID, passwordHash string) pullLogin {

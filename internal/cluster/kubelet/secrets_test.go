@@ -17,7 +17,7 @@ import (
 	volumeutil "k8s.io/kubernetes/pkg/volume/util"
 
 	"minato/internal/cluster/mounts"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // secretBench has a pod with the Secret "key" in the volume "secret", which its container also mounts by a subPath, and

@@ -28,7 +28,7 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"minato/internal/cluster/kubelet/cgroup"
-	"minato/internal/cluster/kubelet/fakecri"
+	"minato/test/kit/fakecri"
 )
 
 // bench is one node with a pod, on a fake runtime and a fake API, in a bubble of fake time.

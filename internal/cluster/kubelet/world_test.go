@@ -36,9 +36,9 @@ import (
 	"minato/internal/cluster/cni"
 	"minato/internal/cluster/cni/plugin"
 	"minato/internal/cluster/containerd"
-	"minato/internal/cluster/containerd/containerdtest"
 	"minato/internal/cluster/kubelet"
 	"minato/internal/sys/netns"
+	"minato/test/kit/containerdtest"
 )
 
 func TestMain(m *testing.M) {

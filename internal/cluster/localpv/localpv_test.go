@@ -14,7 +14,7 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/kubernetes/pkg/volume"
 
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // provision creates a volume as upstream's controller does.

@@ -6,7 +6,7 @@ import (
 	"context"
 	"testing"
 
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 func BenchmarkAttach(b *testing.B) {

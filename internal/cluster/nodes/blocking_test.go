@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // zones has the structure of firewalld's table.

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 func TestARangeInUseIsRefusedWithItsUser(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // upOf is an environment variable with the name, state folder and host of an instance. If it is set, the test binary

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // The IPv6 addresses of the link between the host and the internet. netnstest sets only the IPv4 ones.

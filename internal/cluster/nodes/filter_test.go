@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/netnstest"
+	"minato/test/kit/testenv"
 )
 
 // street is a host with two networks besides the uplink: a second network card with a neighbour behind it, and a bridge

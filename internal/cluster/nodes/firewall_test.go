@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 func TestNodesGetThroughAFirewallThatDrops(t *testing.T) {

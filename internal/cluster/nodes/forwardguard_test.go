@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // Docker's bridge begins and ends without its addresses here, so that the street's other parts stay as they are.

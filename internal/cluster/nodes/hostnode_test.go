@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // hostConfig returns an instance whose only node is the world's host.

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/nfnl"
+	"minato/test/kit/netnstest"
 )
 
 // withPorts attaches a pod to the first node with ports 8080 (TCP) and 5300 (UDP), and serves 80 and 53 in it.

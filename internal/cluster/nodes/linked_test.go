@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // reaches reports whether a connection from one namespace to an address of another succeeds within 3 s.

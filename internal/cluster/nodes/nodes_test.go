@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // config returns an instance with n nodes on a world's host.

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/nfnl"
+	"minato/test/kit/netnstest"
 )
 
 func TestTheGuardsHoldWithoutFib(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 func TestASavedFirewallLoadsAndItsCopyOfTheTableDoesNothing(t *testing.T) {

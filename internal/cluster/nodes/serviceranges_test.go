@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 func expectRefused(t testing.TB, from netns.NS, address string) {

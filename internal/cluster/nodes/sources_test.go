@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // send sends a datagram from a source address, which the namespace may have taken without permission.

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 func deleteNow(t testing.TB, c Config) {

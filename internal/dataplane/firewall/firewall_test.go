@@ -16,9 +16,9 @@ import (
 	"minato/internal/dataplane/firewall"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/nfnl"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/netnstest"
+	"minato/test/kit/testenv"
 )
 
 // others has counters, a rule without a target, a goto, an extension as target, and an empty chain.

@@ -20,8 +20,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/nfnl"
+	"minato/test/kit/netnstest"
 )
 
 // node has the rules of a node. Those of kube-proxy begin with a plus.

@@ -6,7 +6,7 @@ import (
 	"context"
 	"testing"
 
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // The steps are those of a kube-proxy that starts, in their order.

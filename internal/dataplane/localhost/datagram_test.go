@@ -11,7 +11,7 @@ import (
 
 	"minato/internal/dataplane/localhost"
 	"minato/internal/model"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // server replies to each datagram with the address from which it came.

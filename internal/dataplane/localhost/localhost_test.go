@@ -17,7 +17,7 @@ import (
 	"minato/internal/dataplane/localhost"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 const (

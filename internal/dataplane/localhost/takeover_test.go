@@ -11,7 +11,7 @@ import (
 	"minato/internal/dataplane/localhost"
 	"minato/internal/model"
 	"minato/internal/sys/handover"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // takeover replaces the server of a world by another one, as two processes would. It calls meanwhile in between.

@@ -15,8 +15,8 @@ import (
 	"minato/internal/model"
 	"minato/internal/model/netpol"
 	"minato/internal/source/kube"
-	"minato/internal/sys/testenv"
-	"minato/test/policies"
+	"minato/test/kit/policies"
+	"minato/test/kit/testenv"
 )
 
 // sets imitates the kernel. Its keys are elements without their values.

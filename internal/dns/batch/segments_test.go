@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // deliver has clients send questions, one for each reply, and writes the replies: replies[i] is for client of[i].

@@ -11,7 +11,7 @@ import (
 
 	mdns "github.com/miekg/dns"
 
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 // One question at a time also leaves a forger only one id to guess (CVE-2023-30464).

@@ -7,7 +7,7 @@ import (
 
 	mdns "github.com/miekg/dns"
 
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 var discard = slog.New(slog.DiscardHandler)

@@ -10,7 +10,7 @@ import (
 	mdns "github.com/miekg/dns"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 func TestTheNextUpstreamIsAskedBeforeASlowOneGivesUp(t *testing.T) {

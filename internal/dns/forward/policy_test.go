@@ -11,7 +11,7 @@ import (
 
 	mdns "github.com/miekg/dns"
 
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 var (

@@ -9,7 +9,7 @@ import (
 
 	mdns "github.com/miekg/dns"
 
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 // late answers only what was asked at least that long ago, and stray messages before.

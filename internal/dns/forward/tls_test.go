@@ -12,7 +12,7 @@ import (
 
 	mdns "github.com/miekg/dns"
 
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 // secureUpstream is a resolver that speaks TLS only, with a certificate for 127.0.0.1 and example.com.

@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/nfnl"
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
+	"minato/test/kit/netnstest"
 )
 
 var dnsAddr = netip.MustParseAddr("10.96.0.10")

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 func TestKeepRestoresRedirectsAndAddresses(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	mdns "github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 // BenchmarkRespond is everything between reading a packet and writing the reply.

@@ -9,13 +9,13 @@ import (
 	mdns "github.com/miekg/dns"
 
 	"minato/internal/dns/corefile"
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 // lookup is a question of a client at 127.0.0.CLIENT, and its reply: the response code and the data of each answer.
 type lookup struct{ client, name, want string }
 
-// The replies are those of CoreDNS: test/oracle/dns gives both servers Corefiles of the same kinds.
+// The replies are those of CoreDNS: test/oracle/coredns gives both servers Corefiles of the same kinds.
 func TestServerBlocksOfACorefile(t *testing.T) {
 	one, two := dnstest.Start(t, dnstest.Answering("192.0.2.1", 60)), dnstest.Start(t, dnstest.Answering("192.0.2.2", 60))
 	expand := strings.NewReplacer("; ", "\n", "ONE", one.Addr.String(), "TWO", two.Addr.String(),

@@ -8,7 +8,7 @@ import (
 
 	"minato/internal/dns/corefile"
 	"minato/internal/model"
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 // withDomains is withCorefile with the options of kubernetes, and with ExternalNames that point into the cluster.
@@ -33,7 +33,7 @@ func withDomains(t *testing.T, text string) string {
 	return at
 }
 
-// The replies are those of CoreDNS: test/oracle/dns has Corefiles of the same kinds. @ stands for ".default.svc.".
+// The replies are those of CoreDNS: test/oracle/coredns has Corefiles of the same kinds. @ stands for ".default.svc.".
 func TestEveryZoneOfKubernetesIsServed(t *testing.T) {
 	upstream := dnstest.Start(t, dnstest.Answering("192.0.2.1", 60))
 	expand := strings.NewReplacer("@", ".default.svc.", "UP", "forward . "+upstream.Addr.String()).Replace

@@ -14,7 +14,7 @@ import (
 	"minato/internal/dns"
 	"minato/internal/model"
 	"minato/internal/model/observed"
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 // withServices adds Services, given as NAMESPACE/NAME, to a snapshot.

@@ -7,7 +7,7 @@ import (
 	mdns "github.com/miekg/dns"
 
 	"minato/internal/dns/corefile"
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 // The times and the details of forward and cache are tested in package forward. These cases show that the settings of a

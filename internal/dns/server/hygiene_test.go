@@ -9,7 +9,7 @@ import (
 	mdns "github.com/miekg/dns"
 
 	"minato/internal/dns"
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 // respondTo gives b to a server without sockets and returns the reply, nil when there is none.

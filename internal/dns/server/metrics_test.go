@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 func TestMetricsHaveCoreDNSNames(t *testing.T) {

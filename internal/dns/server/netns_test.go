@@ -8,8 +8,8 @@ import (
 	mdns "github.com/miekg/dns"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
+	"minato/test/kit/netnstest"
 )
 
 // In one-machine mode the resolver of the host may listen on its loopback only; ours asks from there.

@@ -9,7 +9,7 @@ import (
 	mdns "github.com/miekg/dns"
 
 	"minato/internal/dns"
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 // TestResolveAgreesWithTheServer keeps the steps that explain takes in line with those of the server.

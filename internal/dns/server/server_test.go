@@ -21,7 +21,7 @@ import (
 	"minato/internal/dns"
 	"minato/internal/model"
 	"minato/internal/sys/handover"
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 // testZone is the zone of all tests here.

@@ -10,7 +10,7 @@ import (
 	"minato/internal/dns/corefile"
 	"minato/internal/dns/directive"
 	"minato/internal/dns/forward"
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 func configured(t *testing.T, c directive.Settings) (*Server, string) {

@@ -8,7 +8,7 @@ import (
 
 	mdns "github.com/miekg/dns"
 
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 func TestLoadbalanceShufflesAddresses(t *testing.T) {

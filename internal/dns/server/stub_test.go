@@ -9,7 +9,7 @@ import (
 	mdns "github.com/miekg/dns"
 
 	"minato/internal/dns/corefile"
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 // withCorefile starts a server. In the Corefile, "; " is a new line, and SELF is the server's address.

@@ -9,7 +9,7 @@ import (
 	"minato/internal/dns/corefile"
 	"minato/internal/dns/directive"
 	"minato/internal/dns/forward"
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 func TestTemplates(t *testing.T) {

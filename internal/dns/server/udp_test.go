@@ -8,7 +8,7 @@ import (
 	mdns "github.com/miekg/dns"
 
 	"minato/internal/dns/batch"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // One round is a question sent, read, answered, written and received: what serveUDP does for each.

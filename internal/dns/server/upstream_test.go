@@ -13,7 +13,7 @@ import (
 
 	"minato/internal/dns/directive"
 	"minato/internal/dns/forward"
-	"minato/test/dnstest"
+	"minato/test/kit/dnstest"
 )
 
 // asking are the settings of a server that asks upstreams about all other names.

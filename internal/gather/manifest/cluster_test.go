@@ -9,7 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// test/manifests compares defaults, pods and EndpointSlices with those of upstream's API server and controllers.
+// test/integration/manifests compares defaults, pods and EndpointSlices with those of upstream's API server and controllers.
 
 func object(apiVersion, kind, metadata, rest string) string {
 	return fmt.Sprintf("apiVersion: %s\nkind: %s\nmetadata: {name: %s}\n%s", apiVersion, kind, metadata, rest)

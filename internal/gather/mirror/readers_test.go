@@ -20,8 +20,8 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/file"
 	"minato/internal/source/kube"
+	"minato/test/kit/filesource"
 )
 
 // otherInputs has the kinds that the scripts lack.
@@ -63,7 +63,7 @@ func TestTheWatchLoadAndTheMirrorGiveEqualSnapshots(t *testing.T) {
 }
 
 func compareReaders(t *testing.T, f txtar.File) {
-	var objects file.Objects
+	var objects filesource.Objects
 	if err := objects.Parse(f.Name, f.Data); err != nil {
 		t.Fatal(err)
 	}

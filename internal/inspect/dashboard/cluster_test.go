@@ -22,7 +22,7 @@ import (
 	"minato/internal/inspect/installed"
 	"minato/internal/inspect/report"
 	"minato/internal/sys/controlsocket"
-	"minato/test/podapi"
+	"minato/test/kit/podapi"
 )
 
 // agent is an imitated agent whose nftables have this error. It tracks one connection.

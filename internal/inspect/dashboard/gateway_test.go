@@ -11,7 +11,7 @@ import (
 	"minato/internal/inspect/explain/trace"
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/file"
+	"minato/test/kit/filesource"
 )
 
 const gatewayObjects = `
@@ -35,7 +35,7 @@ const gatewayObjects = `
 `
 
 func TestGatewaysAndRoutesAreListedAndDrawn(t *testing.T) {
-	var objects file.Objects
+	var objects filesource.Objects
 	if err := objects.Parse("objects", []byte(gatewayObjects)); err != nil {
 		t.Fatal(err)
 	}

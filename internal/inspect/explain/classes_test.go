@@ -7,7 +7,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/file"
+	"minato/test/kit/filesource"
 )
 
 func TestARequestIsFollowedAtTheAddressOfItsClass(t *testing.T) {
@@ -28,7 +28,7 @@ func TestARequestIsFollowedAtTheAddressOfItsClass(t *testing.T) {
   metadata: {name: inner, namespace: kube-system, labels: {kubernetes.io/service-name: minato-ingress-inner}},
   endpoints: [{addresses: [172.30.0.11], nodeName: node1}, {addresses: [172.30.0.12], nodeName: node2}]}
 `...)
-	var objects file.Objects
+	var objects filesource.Objects
 	if err := objects.Parse("world.yaml", data); err != nil {
 		t.Fatal(err)
 	}

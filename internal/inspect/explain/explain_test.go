@@ -27,10 +27,10 @@ import (
 	"minato/internal/inspect/explain/trace"
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/file"
 	"minato/internal/source/kube"
 	"minato/internal/text/layout"
-	"minato/internal/text/scripttest"
+	"minato/test/kit/filesource"
+	"minato/test/kit/scripttest"
 )
 
 //go:embed testdata/world.yaml
@@ -42,7 +42,7 @@ var update = flag.Bool("update", false, "write what comes out into the scripts")
 // silent nodes.
 func world(t testing.TB, data []byte, silent ...string) explain.World {
 	t.Helper()
-	var objects file.Objects
+	var objects filesource.Objects
 	if err := objects.Parse("world.yaml", data); err != nil {
 		t.Fatal(err)
 	}

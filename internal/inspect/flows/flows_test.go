@@ -12,7 +12,7 @@ import (
 	"minato/internal/inspect/flows"
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/file"
+	"minato/test/kit/filesource"
 )
 
 func snapshot(t testing.TB) *model.Snapshot {
@@ -21,7 +21,7 @@ func snapshot(t testing.TB) *model.Snapshot {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var objects file.Objects
+	var objects filesource.Objects
 	if err := objects.Parse("world.yaml", data); err != nil {
 		t.Fatal(err)
 	}

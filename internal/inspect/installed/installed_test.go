@@ -28,8 +28,8 @@ import (
 	"minato/internal/sys/controlsocket"
 	"minato/internal/sys/version"
 	"minato/internal/text/checklist"
-	"minato/test/podapi"
-	"minato/test/promises"
+	"minato/test/kit/podapi"
+	"minato/test/kit/promises"
 )
 
 func TestPodsCountOnlyInTheNamespacesOfAnInstallation(t *testing.T) {

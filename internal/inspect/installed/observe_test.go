@@ -21,7 +21,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/model/observed"
 	"minato/internal/sys/controlsocket"
-	"minato/test/podapi"
+	"minato/test/kit/podapi"
 )
 
 var dnsAgent = report.Pod{Version: "v2", EnabledComponents: []string{"proxy", "dns"}, Serving: true}

@@ -12,20 +12,20 @@ import (
 
 	"minato/internal/inspect/report"
 	"minato/internal/sys/controlsocket"
-	"minato/test/feed"
-	"minato/test/podapi"
+	"minato/test/kit/fakeapi"
+	"minato/test/kit/podapi"
 )
 
-// The pods here are imitated, for the states that real ones do not reach on demand. test/agent asks real ones.
+// The pods here are imitated, for the states that real ones do not reach on demand. test/kernel/agent asks real ones.
 
 type world struct {
 	*podapi.API
 	t       *testing.T
-	objects *feed.Server
+	objects *fakeapi.Server
 }
 
 func newWorld(t *testing.T) world {
-	objects := feed.New()
+	objects := fakeapi.New()
 	return world{podapi.New(t, objects), t, objects}
 }
 

@@ -10,7 +10,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"minato/internal/source/kube"
-	"minato/test/podapi"
+	"minato/test/kit/podapi"
 )
 
 // The API refuses WebSockets, so each command also needs the fallback to SPDY.

@@ -32,7 +32,7 @@ import (
 	"minato/internal/source/gateway"
 	"minato/internal/source/kube"
 	"minato/internal/text/layout"
-	"minato/internal/text/scripttest"
+	"minato/test/kit/scripttest"
 )
 
 var update = flag.Bool("update", false, "write what comes out into the scripts")

@@ -11,7 +11,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/source"
-	"minato/internal/source/file"
+	"minato/test/kit/filesource"
 )
 
 const gatewayObjects = `
@@ -31,7 +31,7 @@ const gatewayObjects = `
 `
 
 func TestRoutesOfGateways(t *testing.T) {
-	var objects file.Objects
+	var objects filesource.Objects
 	if err := objects.Parse("objects", []byte(gatewayObjects)); err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +83,7 @@ func TestRoutesShowTheirProtection(t *testing.T) {
   rules: [{filters: [{type: ExtensionRef, extensionRef: {group: "", kind: ConfigMap, name: office}}],
     backendRefs: [{name: web, port: 80}]}]}}
 `
-	var objects file.Objects
+	var objects filesource.Objects
 	if err := objects.Parse("objects", []byte(gatewayObjects+protection)); err != nil {
 		t.Fatal(err)
 	}

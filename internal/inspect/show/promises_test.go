@@ -6,7 +6,7 @@ import (
 
 	"minato/internal/inspect/show"
 	"minato/internal/model"
-	"minato/test/promises"
+	"minato/test/kit/promises"
 )
 
 func TestPromisesOfJSON(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/source"
-	"minato/internal/source/file"
 	"minato/internal/sys/controlsocket"
 	"minato/internal/text/layout"
+	"minato/test/kit/filesource"
 )
 
 var terminal = layout.Layout{Width: 100}
@@ -68,7 +68,7 @@ NAME                                        TYPE   TTL   DATA
 }
 
 func TestTheTableOfRoutesKeepsTheProblems(t *testing.T) {
-	var objects file.Objects
+	var objects filesource.Objects
 	if err := objects.Parse("objects", []byte(gatewayObjects)); err != nil {
 		t.Fatal(err)
 	}

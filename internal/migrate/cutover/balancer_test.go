@@ -12,7 +12,7 @@ import (
 
 	"minato/internal/apply/status"
 	"minato/internal/migrate/preflight"
-	"minato/internal/migrate/preflight/preflighttest"
+	"minato/test/kit/preflighttest"
 )
 
 const endOfRack = "nodeName: n1}]\n"

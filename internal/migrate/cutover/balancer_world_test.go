@@ -23,8 +23,8 @@ import (
 	"minato/internal/apply/status"
 	"minato/internal/inspect/report"
 	"minato/internal/migrate/preflight"
-	"minato/internal/migrate/preflight/preflighttest"
 	"minato/internal/source"
+	"minato/test/kit/preflighttest"
 )
 
 const metalLB, minato = "MetalLB", "minato"

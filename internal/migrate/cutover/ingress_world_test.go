@@ -15,8 +15,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"minato/internal/migrate/preflight"
-	"minato/internal/migrate/preflight/preflighttest"
 	"minato/internal/model"
+	"minato/test/kit/preflighttest"
 )
 
 const oldPods, ownPods = "controller", "minato-ingress-nginx"

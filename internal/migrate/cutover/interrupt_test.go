@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 
 	"minato/internal/migrate/preflight"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // everyPair has the directions of the run that is killed, and of the next one.

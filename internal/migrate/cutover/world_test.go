@@ -31,9 +31,9 @@ import (
 
 	"minato/internal/inspect/verify"
 	"minato/internal/migrate/preflight"
-	"minato/internal/migrate/preflight/preflighttest"
 	"minato/internal/source/kube"
 	"minato/internal/sys/wake"
+	"minato/test/kit/preflighttest"
 )
 
 // world is a cluster for a synctest bubble: a fake API, with controllers and kubelets that take a step each second.

@@ -17,7 +17,7 @@ import (
 
 var update = flag.Bool("update", false, "write the results into testdata")
 
-// test/chart renders values.yaml, and the tests of minato-agent read the result.
+// test/integration/chart renders values.yaml, and the tests of minato-agent read the result.
 func TestTheReportAndTheValuesOfAnInstallation(t *testing.T) {
 	const folder = "testdata/"
 	m, err := CheckFiles(t.Context(), manifest.Input{Paths: []string{folder + "cluster.yaml"}}, model.IngressPolicy{})

@@ -12,8 +12,8 @@ import (
 
 	"minato/internal/inspect/report"
 	"minato/internal/migrate/preflight"
-	"minato/internal/migrate/preflight/preflighttest"
 	"minato/internal/source/kube"
+	"minato/test/kit/preflighttest"
 )
 
 func TestWhoServesEachJob(t *testing.T) {

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"minato/internal/migrate/preflight"
-	"minato/internal/migrate/preflight/preflighttest"
 	"minato/internal/model"
 	"minato/internal/source/kube"
+	"minato/test/kit/preflighttest"
 )
 
 // The labels of MetalLB's manifests and of its Helm chart.

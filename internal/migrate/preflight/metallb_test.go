@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"minato/internal/migrate/preflight"
-	"minato/internal/migrate/preflight/preflighttest"
+	"minato/test/kit/preflighttest"
 )
 
 func TestFindingsAboutTheSwitchFromMetalLB(t *testing.T) {

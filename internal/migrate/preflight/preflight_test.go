@@ -14,8 +14,8 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"minato/internal/migrate/preflight"
-	"minato/internal/migrate/preflight/preflighttest"
 	"minato/internal/source/kube"
+	"minato/test/kit/preflighttest"
 )
 
 func kubeadmCluster(t *testing.T) string {

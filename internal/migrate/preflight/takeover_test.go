@@ -10,7 +10,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"minato/internal/migrate/preflight"
-	"minato/internal/migrate/preflight/preflighttest"
+	"minato/test/kit/preflighttest"
 )
 
 func runningPod(namespace, label, node string) string {

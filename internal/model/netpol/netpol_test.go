@@ -19,8 +19,8 @@ import (
 	"minato/internal/model"
 	"minato/internal/model/netpol"
 	"minato/internal/source/kube"
-	"minato/internal/sys/testenv"
-	"minato/test/policies"
+	"minato/test/kit/policies"
+	"minato/test/kit/testenv"
 )
 
 type objects = []*networkingv1.NetworkPolicy

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"minato/internal/proxy/message"
-	"minato/internal/proxy/proxytest"
 	"minato/internal/proxy/wire"
+	"minato/test/kit/proxytest"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"minato/internal/proxy/message"
-	"minato/internal/proxy/proxytest"
+	"minato/test/kit/proxytest"
 )
 
 // accepted is a request that has reached the handler.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"minato/internal/proxy/message"
-	"minato/internal/proxy/proxytest"
+	"minato/test/kit/proxytest"
 )
 
 const (

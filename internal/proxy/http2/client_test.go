@@ -17,8 +17,8 @@ import (
 	h2 "golang.org/x/net/http2"
 
 	"minato/internal/proxy/message"
-	"minato/internal/proxy/proxytest"
 	"minato/internal/sys/connlimit"
+	"minato/test/kit/proxytest"
 )
 
 // client has a connection without a buffer to a Server of its own, on the clock of synctest. It is also the Handler.

@@ -9,7 +9,7 @@ import (
 	h2 "golang.org/x/net/http2"
 
 	"minato/internal/proxy/message"
-	"minato/internal/proxy/proxytest"
+	"minato/test/kit/proxytest"
 )
 
 func TestAMalformedRequestLosesOnlyItsStream(t *testing.T) {

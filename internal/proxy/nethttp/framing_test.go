@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/proxy/proxytest"
+	"minato/test/kit/proxytest"
 )
 
 // scanBy scans requests in pieces of one size, and returns the bytes that net/http would get.

@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"testing"
 
-	"minato/test/promises"
+	"minato/test/kit/promises"
 )
 
 func TestPromisesOfJSON(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"minato/internal/route"
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // udpWorld has the ports 53 and 54 of udp-services in a namespace of its own. It refuses the client 127.0.0.9.

@@ -17,7 +17,7 @@ import (
 	"minato/internal/proxy/message"
 	"minato/internal/route"
 	"minato/internal/route/table"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // outside has a pool for nas.example:8080, in a namespace without a link. A server there answers at every address of

@@ -7,7 +7,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/route"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 func TestServicesHaveTheDomainOfTheCluster(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"minato/internal/route/gateway"
 	"minato/internal/route/table"
 	"minato/internal/source"
-	"minato/internal/source/file"
+	"minato/test/kit/filesource"
 )
 
 const edge = `{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: minato},
@@ -30,7 +30,7 @@ func route(kind, name string, year int, hostnames, match string) string {
 func winner(t *testing.T, host string, routes ...string) string {
 	b, c := source.NewBuilder(), gateway.New()
 	for i := range routes {
-		var o file.Objects
+		var o filesource.Objects
 		if err := o.Parse("test", []byte(edge+"\n---\n"+strings.Join(routes[:i+1], "\n---\n"))); err != nil {
 			t.Fatal(err)
 		}

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"minato/internal/inspect/report"
-	"minato/test/promises"
+	"minato/test/kit/promises"
 )
 
 func TestPromisesOfJSON(t *testing.T) {

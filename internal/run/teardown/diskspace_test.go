@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"minato/internal/run/instance"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 func TestOnAFullDiskTheVolumesOfPodsGoAndNothingElse(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/source"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // The tests of this file compute for a long time in one goroutine, so the race detector would only slow them down.

@@ -12,7 +12,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/file"
+	"minato/test/kit/filesource"
 )
 
 // object returns a document of the Gateway API. name is "NAME" or "NAMESPACE/NAME", with "@YEAR" for its age.
@@ -87,7 +87,7 @@ func authority(t testing.TB, name string) string {
 // fill gives a Builder exactly these documents.
 func fill(t testing.TB, b *source.Builder, documents ...string) *model.Snapshot {
 	t.Helper()
-	var o file.Objects
+	var o filesource.Objects
 	if err := o.Parse("test", []byte(strings.Join(documents, "\n---\n"))); err != nil {
 		t.Fatal(err)
 	}

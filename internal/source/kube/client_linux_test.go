@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 func TestAConnectionToADeadServerEndsAlsoAfterARequest(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"minato/internal/model"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 func TestListsOfCiphersMeanTheSameAsInOpenSSL(t *testing.T) {

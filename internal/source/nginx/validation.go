@@ -11,7 +11,7 @@ import (
 
 // Since version 1.12, ingress-nginx validates annotations, and rejects many values that nginx could use. minato still
 // applies those values, because earlier versions did. This file reports the difference. The observed behavior is
-// recorded in test/nginxoracle.
+// recorded in test/oracle/nginx.
 
 // nginxReaction describes what ingress-nginx does when it rejects a value. The text is used in findings.
 type nginxReaction string

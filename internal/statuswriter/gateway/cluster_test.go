@@ -15,10 +15,10 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
-	"minato/internal/cluster/apiserver/apiservertest"
 	"minato/internal/cluster/gatewayapi/bundle"
 	"minato/internal/model"
 	"minato/internal/source/kube"
+	"minato/test/kit/apiservertest"
 )
 
 // install creates the roles, bindings and policies of some of the plain manifests.

@@ -28,7 +28,6 @@ import (
 
 	"minato/internal/apply/status"
 	"minato/internal/cluster/apiserver"
-	"minato/internal/cluster/apiserver/apiservertest"
 	"minato/internal/cluster/gatewayapi"
 	"minato/internal/cluster/gatewayapi/bundle"
 	"minato/internal/model"
@@ -36,6 +35,7 @@ import (
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter"
 	"minato/internal/sys/wake"
+	"minato/test/kit/apiservertest"
 )
 
 // world is a real API without controllers, in which minato allocates the addresses 192.0.2.1 to 192.0.2.99.

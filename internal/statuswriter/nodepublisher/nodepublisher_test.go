@@ -29,7 +29,7 @@ import (
 	"minato/internal/source/kube"
 	"minato/internal/source/nodelist"
 	"minato/internal/statuswriter"
-	"minato/test/feed"
+	"minato/test/kit/fakeapi"
 )
 
 const (
@@ -41,13 +41,13 @@ const (
 // cluster is an API and a controller. The controller publishes only when the test says so.
 type cluster struct {
 	t         *testing.T
-	api       *feed.Server
+	api       *fakeapi.Server
 	nodes     map[string]*corev1.Node
 	publisher *Publisher
 }
 
 func newCluster(t *testing.T, size int) *cluster {
-	c := &cluster{t: t, api: feed.New(), nodes: map[string]*corev1.Node{}}
+	c := &cluster{t: t, api: fakeapi.New(), nodes: map[string]*corev1.Node{}}
 	c.api.Selectors = true
 	c.api.SetEmptyNodeList(namespace)
 	for i := range size {

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // alone runs the test again in a separate process with an empty /run. It returns true there.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 func create(t *testing.T) NS {

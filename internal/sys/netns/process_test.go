@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 func TestNoThreadStaysInANewNamespace(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/nfnl"
+	"minato/test/kit/netnstest"
 )
 
 func TestAFlowIsFoundByItsReplyAndDeleted(t *testing.T) {

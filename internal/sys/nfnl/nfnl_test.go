@@ -16,8 +16,8 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
-	"minato/internal/sys/nfnl/nfnltest"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/nfnltest"
+	"minato/test/kit/testenv"
 )
 
 // nftables is the common interface of the real kernel and the one in memory.

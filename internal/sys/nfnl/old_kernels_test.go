@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/sys/nfnl"
-	"minato/internal/sys/nfnl/nfnltest"
+	"minato/test/kit/nfnltest"
 )
 
 func TestMemoryRefusesALookupInAMapThatLoadsNothing(t *testing.T) {

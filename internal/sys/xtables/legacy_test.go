@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/xtables"
+	"minato/test/kit/netnstest"
 )
 
 func TestOnlyAChangeNeedsTheLock(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/proxy"
-	judged "minato/test/http2"
+	judged "minato/test/kit/proxyserver"
 )
 
 func TestHTTP2Conformance(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 var (

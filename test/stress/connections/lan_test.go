@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/wake"
+	"minato/test/kit/netnstest"
 )
 
 const (

@@ -27,9 +27,9 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
-	"minato/test/feed"
-	"minato/test/podapi"
+	"minato/test/kit/fakeapi"
+	"minato/test/kit/netnstest"
+	"minato/test/kit/podapi"
 )
 
 const (
@@ -54,7 +54,7 @@ type world struct {
 
 	lan      *lan
 	client   netns.NS
-	api      *feed.Server
+	api      *fakeapi.Server
 	user     *podapi.API // the API as minato's commands see it
 	nodes    []*node
 	agents   []*agent // also those that have ended
@@ -109,7 +109,7 @@ func shell(t *testing.T, ns netns.NS, format string, v ...any) {
 
 func newWorld(t *testing.T, seed uint64) *world {
 	w := &world{t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), lan: newLAN(t),
-		dir: t.TempDir(), previous: os.Getenv("MINATO_PREVIOUS"), api: feed.New(), pods: map[string]*pod{},
+		dir: t.TempDir(), previous: os.Getenv("MINATO_PREVIOUS"), api: fakeapi.New(), pods: map[string]*pod{},
 		leases: map[string]string{}}
 	var err error
 	w.current, err = agentBinary()

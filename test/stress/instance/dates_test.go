@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"minato/test/world"
+	"minato/test/kit/world"
 )
 
 // TestCertificatesOfOtherDates shifts the dates of certificates, which for them is the same as a wrong clock.

@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"minato/test/world"
+	"minato/test/kit/world"
 )
 
 var (

@@ -15,8 +15,8 @@ import (
 
 	"minato/internal/cluster/nodes"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
-	"minato/test/world"
+	"minato/test/kit/netnstest"
+	"minato/test/kit/world"
 )
 
 var changes = flag.Int("changes", 10, "how often the host is changed, in each mode")

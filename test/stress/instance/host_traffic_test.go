@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
-	"minato/test/world"
+	"minato/test/kit/netnstest"
+	"minato/test/kit/world"
 )
 
 // traffic is the ways that a user needs: into the cluster, within it, and out of it.

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"minato/test/load"
-	"minato/test/world"
+	"minato/test/kit/load"
+	"minato/test/kit/world"
 )
 
 var (

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"minato/test/world"
+	"minato/test/kit/world"
 )
 
 var (

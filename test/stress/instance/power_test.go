@@ -21,7 +21,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"minato/test/world"
+	"minato/test/kit/world"
 )
 
 var cuts = flag.Int("cuts", 2, "how often the power is cut")

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"minato/test/world"
+	"minato/test/kit/world"
 )
 
 // `make test-upgrade` builds the previous release and sets MINATO_PREVIOUS. Each start of that release makes the next

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/test/world"
+	"minato/test/kit/world"
 )
 
 // processes are those of the instance whose command line has what in it.

@@ -22,8 +22,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
-	"minato/internal/sys/testenv"
-	"minato/test/world"
+	"minato/test/kit/testenv"
+	"minato/test/kit/world"
 )
 
 // registryAddress is on the loopback of the instance's host, where containerd uses plain HTTP.

@@ -15,7 +15,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"minato/test/world"
+	"minato/test/kit/world"
 )
 
 var (

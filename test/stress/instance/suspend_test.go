@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"minato/test/world"
+	"minato/test/kit/world"
 )
 
 var suspends = flag.Int("suspends", 1, "how often the instance is suspended")

@@ -17,7 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // written creates a store with n values and stops it.

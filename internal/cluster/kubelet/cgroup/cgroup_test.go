@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 func aRoot(t *testing.T) string {

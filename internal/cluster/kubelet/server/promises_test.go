@@ -7,7 +7,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"minato/test/promises"
+	"minato/test/kit/promises"
 )
 
 func TestPromisesOfMetrics(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"minato/internal/cluster/kubelet/env"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // api is a fake API with the ConfigMap "settings", which tests can change, and the Secret "key".

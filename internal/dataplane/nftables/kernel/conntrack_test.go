@@ -18,7 +18,7 @@ import (
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/model"
 	"minato/internal/sys/nfnl"
-	"minato/internal/sys/nfnl/nfnltest"
+	"minato/test/kit/nfnltest"
 )
 
 // flows is a conntrack table in memory. It counts how often it is listed.

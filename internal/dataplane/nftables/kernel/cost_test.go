@@ -12,7 +12,7 @@ import (
 	"minato/internal/dataplane/nftables/rules"
 	"minato/internal/model"
 	"minato/internal/sys/nfnl"
-	"minato/internal/sys/nfnl/nfnltest"
+	"minato/test/kit/nfnltest"
 )
 
 const manyServices, endpointsOfEach = 1000, 50

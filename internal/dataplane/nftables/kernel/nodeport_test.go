@@ -9,7 +9,7 @@ import (
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/model"
 	"minato/internal/sys/nfnl"
-	"minato/internal/sys/nfnl/nfnltest"
+	"minato/test/kit/nfnltest"
 )
 
 func TestNodePortAtAllAddressesTakesOnlyPacketsToTheMachine(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/model"
 	"minato/internal/sys/nfnl"
-	"minato/internal/sys/nfnl/nfnltest"
+	"minato/test/kit/nfnltest"
 )
 
 // The tests of this file compute for a long time in one goroutine, so the race detector would only slow them down.

@@ -9,7 +9,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/guard"
 	"minato/internal/sys/nfnl"
-	"minato/internal/sys/nfnl/nfnltest"
+	"minato/test/kit/nfnltest"
 )
 
 // panicking is a kernel whose next commit panics if it is armed.

@@ -15,7 +15,7 @@ import (
 	"minato/internal/dataplane/nftables/rules"
 	"minato/internal/model"
 	"minato/internal/sys/nfnl"
-	"minato/internal/sys/nfnl/nfnltest"
+	"minato/test/kit/nfnltest"
 )
 
 // This property runs without the race detector, like that of property_test.go.

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"testing"
 
-	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/nfnl"
+	"minato/test/kit/netnstest"
 )
 
-// test/vm runs this on older kernels too. It writes no catch-all element, which Linux 5.10 lacks.
+// test/vm/release runs this on older kernels too. It writes no catch-all element, which Linux 5.10 lacks.
 func TestTheKernelAcceptsEveryKindOfRule(t *testing.T) {
 	conn, err := nfnl.Open(netnstest.NewNamespace(t, "node"))
 	if err != nil {

@@ -21,9 +21,9 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/model/netpol"
-	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/nfnl"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/netnstest"
+	"minato/test/kit/testenv"
 )
 
 const (

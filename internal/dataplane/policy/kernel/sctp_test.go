@@ -13,7 +13,7 @@ import (
 
 	"minato/internal/dataplane/policy"
 	"minato/internal/model/netpol"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // sctpSocket returns a socket of a host, with an address of the host to.
@@ -27,7 +27,7 @@ func (w *world) sctpSocket(of, to string, family, port int) (fd int, at unix.Soc
 		return err
 	})
 	if errors.Is(err, unix.EPROTONOSUPPORT) {
-		w.t.Skip("this kernel has no SCTP sockets; test/vm/small runs the test on Debian's")
+		w.t.Skip("this kernel has no SCTP sockets; test/vm/kernel runs the test on Debian's")
 	}
 	check(w.t, err)
 	return fd, at

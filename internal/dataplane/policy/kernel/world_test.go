@@ -22,7 +22,7 @@ import (
 	"minato/internal/model/netpol"
 	"minato/internal/source/kube"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // silence is how long a test waits for an answer that must not come.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"minato/internal/gather/manifest/document"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 func write(t *testing.T, file, text string) {

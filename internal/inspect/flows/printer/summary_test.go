@@ -17,9 +17,9 @@ import (
 	"minato/internal/model"
 	"minato/internal/model/netpol"
 	"minato/internal/source"
-	"minato/internal/source/file"
 	"minato/internal/sys/controlsocket"
 	"minato/internal/sys/nfnl"
+	"minato/test/kit/filesource"
 )
 
 // busyNode tracks a fixed list of connections.
@@ -55,7 +55,7 @@ func printShop(t *testing.T, q controlsocket.Query) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var objects file.Objects
+	var objects filesource.Objects
 	if err := objects.Parse("world.yaml", data); err != nil {
 		t.Fatal(err)
 	}

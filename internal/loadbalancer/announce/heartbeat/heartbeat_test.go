@@ -15,7 +15,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // key is what the agents of a test share.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"minato/internal/model"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 func TestAgentsOfOneProcessTellADelayFromAFailure(t *testing.T) {

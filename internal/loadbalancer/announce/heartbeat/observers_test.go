@@ -13,7 +13,7 @@ import (
 
 	"minato/internal/loadbalancer/announce/heartbeat/observer"
 	"minato/internal/model"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 func TestMessagesForObserversAreParsed(t *testing.T) {

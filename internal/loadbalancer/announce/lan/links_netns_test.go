@@ -16,7 +16,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 func run(t *testing.T, cfg Config) *Speaker {

@@ -12,7 +12,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // link is a node and another machine, linked.

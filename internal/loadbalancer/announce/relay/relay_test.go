@@ -17,7 +17,7 @@ import (
 	"minato/internal/loadbalancer/announce/pass"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 // patience is how long anything may take on a busy machine.

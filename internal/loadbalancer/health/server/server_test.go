@@ -24,7 +24,7 @@ import (
 	"minato/internal/loadbalancer/health/server"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
-	"minato/internal/sys/netns/netnstest"
+	"minato/test/kit/netnstest"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"minato/internal/model"
-	"minato/internal/sys/testenv"
+	"minato/test/kit/testenv"
 )
 
 // simNode is a node in a simulation. Its zero state is healthy.

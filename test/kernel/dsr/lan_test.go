@@ -1,0 +1,332 @@
+//go:build linux
+
+package dsr
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"minato/internal/loadbalancer/announce"
+	"minato/internal/model"
+	"minato/internal/sys/nfnl"
+)
+
+func (l *LAN) web(pods string) *model.Service { return l.Service("shop", pods, Addrs...) }
+
+func (l *LAN) expectPods(want string) {
+	l.t.Helper()
+	for _, c := range l.Clients {
+		if got := strings.Join(slices.Sorted(maps.Keys(c.Count(l.t, 80))), " "); got != want {
+			l.t.Errorf("%s leads to %s, want %s", c.To, got, want)
+		}
+	}
+}
+
+func (l *LAN) changePeer(n *Node, change func(*model.Peer)) {
+	peers := slices.Clone(l.Snapshot.Peers)
+	change(&peers[slices.Index(l.Nodes, n)])
+	l.Snapshot = l.Snapshot.WithPeers(peers)
+}
+
+// settle ends the time in which nodes may disagree.
+func (l *LAN) settle() {
+	for _, n := range l.Nodes {
+		shell(l.t, n.NS, "nft 'flush set ip minato-direct unsettled; flush set ip6 minato-direct unsettled'")
+	}
+}
+
+// sent counts the TCP segments that the client has sent.
+func (l *LAN) sent() (n int) {
+	fmt.Sscan(shell(l.t, l.Clients[0].NS, `awk '/^Tcp: [0-9]/ {print $12 + $13}' /proc/net/snmp`), &n)
+	return n
+}
+
+// passed counts the packets that all nodes have passed on.
+func (l *LAN) passed() (sum int) {
+	for _, n := range l.Nodes {
+		rules := shell(l.t, n.NS, "nft list table ip minato-direct; nft list table ip6 minato-direct")
+		for _, m := range regexp.MustCompile(`dup to .* counter packets (\d+)`).FindAllStringSubmatch(rules, -1) {
+			packets, _ := strconv.Atoi(m[1])
+			sum += packets
+		}
+	}
+	return sum
+}
+
+func TestEachPodGetsItsShare(t *testing.T) {
+	l := NewLAN(t, 4)
+	l.Set(l.web("r r rrrr tu"), nil)
+	for _, c := range l.Clients {
+		c.ExpectEven(t, 6)
+	}
+}
+
+func TestConnectionsSurviveChangesWhileANodeLags(t *testing.T) {
+	for lagging := range 4 {
+		t.Run(fmt.Sprint("node", lagging+1), func(t *testing.T) {
+			t.Parallel()
+			l, held := NewLAN(t, 4), Hold(t)
+			plain := l.web("r r - -")
+			plain.DSR = false
+			l.Set(plain, nil)
+			held.Add(l.Clients[0], 20).Wait()
+			for _, pods := range []string{"r r - -", "r rrrr rr r", "t rttt tt r", "-r t--- --r u", "-t - - -rr"} {
+				l.Set(l.web(pods), l.Nodes[lagging])
+				first, second := held.Add(l.Clients[0], 20), held.Add(l.Clients[1], 20)
+				time.Sleep(2 * time.Second)
+				l.Set(l.web(pods), nil)
+				first.Wait()
+				second.Wait()
+				l.settle()
+			}
+			held.End("the annotation, scaling and a rolling update", "")
+		})
+	}
+}
+
+func TestConnectionsSurviveTheAnnouncingNode(t *testing.T) {
+	l := NewLAN(t, 3)
+	for _, c := range l.Clients {
+		l.Set(l.web("r r r"), nil)
+		dead, held := l.Announcer(c.To.Addr()), Hold(t)
+		link := func(state string, heard model.PeerState) {
+			shell(t, l.bridge, "ip link set spread%d %s", dead.Addrs[0].As4()[3], state)
+			l.changePeer(dead, func(p *model.Peer) { p.State = heard })
+			node := *dead.Node
+			node.Ready = heard == model.PeerHealthy
+			l.Edit(func(e *model.Editor) { e.SetNode(&node) })
+			l.Set(l.web("r r r"), nil)
+		}
+		held.Add(c, 30).Wait()
+		link("nomaster", model.PeerDead)
+		held.End("its death", dead.Name) // its own connections are reset in the end
+
+		held = Hold(t)
+		held.Add(c, 30).Wait()
+		link("master lan", model.PeerHealthy)
+		l.settle()
+		held.End("its return", "")
+	}
+}
+
+func TestConnectionsSurviveAHungAgentAndAnOutageOfItsNode(t *testing.T) {
+	l := NewLAN(t, 3)
+	l.Set(l.web("r r r"), nil)
+	conns, hung := map[*Conn]bool{}, l.Announcer(Addrs[0].Addr())
+	for range 60 {
+		conn := l.Clients[0].MustDial(t)
+		conns[conn] = strings.HasPrefix(conn.Pod, hung.Name)
+	}
+	for _, c := range []struct {
+		state model.PeerState
+		link  string
+	}{{model.PeerDead, "master lan"}, {model.PeerStopped, "nomaster"}, {model.PeerDead, "master lan"}} {
+		shell(t, l.bridge, "ip link set spread%d %s", hung.Addrs[0].As4()[3], c.link)
+		l.changePeer(hung, func(p *model.Peer) { p.State = c.state })
+		for _, pods := range []string{"r r rrrr", "r rrrr r"} {
+			l.Set(l.web(pods), hung)
+			l.settle()
+			for conn, there := range conns {
+				if there && c.link == "nomaster" {
+					continue
+				}
+				if _, err := conn.Ask("/", 0); err != nil {
+					t.Fatalf("%+v: %s: %v", c, conn.Pod, err)
+				}
+			}
+		}
+	}
+}
+
+func TestPacketTooBigFindsItsConnection(t *testing.T) {
+	l := NewLAN(t, 3)
+	l.Set(l.web("- r -"), nil)
+	older := []*Conn{l.Clients[0].Behind().MustDial(t), l.Clients[1].Behind().MustDial(t)}
+	l.Set(l.web("r t r"), nil)
+	for i, c := range l.Clients {
+		older[i].ExpectLarge(t)
+		for range 6 {
+			c.Behind().MustDial(t).ExpectLarge(t)
+		}
+	}
+}
+
+func TestAStrayPacketIsResetAfterABoundedWalk(t *testing.T) {
+	const nodes = announce.MaxNodesPerBucket + 1
+	l := NewLAN(t, nodes)
+	for _, c := range l.Clients {
+		l.Set(l.web("r"), nil)
+		conn := c.MustDial(t)
+		packets, hops := -l.sent(), -l.passed()
+		l.Set(l.web("-"+strings.Repeat(" r", nodes-1)), nil) // node1 is now beyond every order
+		l.settle()
+		if _, err := conn.Ask("/", 0); !errors.Is(err, syscall.ECONNRESET) {
+			t.Errorf("%s: %v, want a reset", c.To, err)
+		}
+		packets, hops = packets+l.sent(), hops+l.passed()
+		if hops < announce.MaxNodesPerBucket || hops > packets*(announce.MaxNodesPerBucket+1) {
+			t.Errorf("%s: %d packets were passed on %d times", c.To, packets, hops)
+		}
+	}
+}
+
+func TestNodesThatDisagreePassASYNOnOnce(t *testing.T) {
+	l := NewLAN(t, 2)
+	l.Set(l.web("r -"), nil)
+	l.Set(l.web("- r"), l.Nodes[1]) // each takes the other for the only node with an endpoint
+	for _, c := range l.Clients {
+		if _, err := c.Dial(500 * time.Millisecond); err == nil || errors.Is(err, syscall.ECONNREFUSED) {
+			t.Errorf("%s: %v, want no answer", c.To, err)
+		}
+	}
+	if hops, syns := l.passed(), l.sent(); hops == 0 || hops > syns {
+		t.Errorf("%d SYNs were passed on %d times", syns, hops)
+	}
+}
+
+func TestSomeNodesGetNoShare(t *testing.T) {
+	l := NewLAN(t, 3)
+	l.Set(l.web("r r r"), nil)
+	other := l.Nodes[slices.IndexFunc(l.Nodes, func(n *Node) bool {
+		return n != l.Announcer(Addrs[0].Addr()) && n != l.Announcer(Addrs[1].Addr())
+	})]
+	start, announcer := l.Snapshot, l.Announcer(Addrs[0].Addr())
+	for _, c := range []struct {
+		peer  model.Peer
+		node  func(*model.Node)
+		event string
+	}{
+		{peer: model.Peer{State: model.PeerDead, SupportsDSR: true}},
+		{peer: model.Peer{State: model.PeerStopped, SupportsDSR: true}},
+		{event: other.Name + ": its agent is too old"},
+		{model.Peer{SupportsDSR: true}, func(n *model.Node) { n.ExcludedFromLoadBalancers = true }, ""},
+		{model.Peer{SupportsDSR: true}, func(n *model.Node) { n.Addrs = []netip.Addr{netip.MustParseAddr("172.31.0.1")} },
+			other.Name + ": the node is on another subnet"},
+	} {
+		l.Snapshot, announcer.Events, c.peer.NodeName = start, nil, other.Name
+		l.changePeer(other, func(p *model.Peer) { *p = c.peer })
+		if changed := *other.Node; c.node != nil {
+			c.node(&changed)
+			l.Edit(func(e *model.Editor) { e.SetNode(&changed) })
+		}
+		l.Set(l.web("r r r"), nil)
+		l.expectPods(strings.TrimSpace(strings.Replace("node1-0 node2-0 node3-0 ", other.Name+"-0 ", "", 1)))
+		if got := strings.Join(announcer.Events, "\n"); !strings.Contains(got, c.event) || c.event == "" && got != "" {
+			t.Errorf("%+v: Events %q, want %q", c.peer, got, c.event)
+		}
+	}
+}
+
+func TestASharedAddressAndSourceRanges(t *testing.T) {
+	l := NewLAN(t, 2)
+	blog := l.Clients[0]
+	blog.To = netip.AddrPortFrom(blog.To.Addr(), 81)
+	plain, closed := l.Service("blog", "r r", blog.To), l.web("r r")
+	plain.DSR, closed.SourceRanges = false, []netip.Prefix{netip.MustParsePrefix("172.30.0.10/31")}
+	l.Set(plain, nil)
+	l.Set(l.web("r r"), nil)
+	l.expectPods("node1-0 node2-0")
+	if got := blog.Count(t, 40); len(got) != 1 {
+		t.Errorf("the port of a Service without the annotation leads to %v", got)
+	}
+	l.Set(closed, nil)
+	for range 20 {
+		if _, err := l.Clients[0].Dial(50 * time.Millisecond); err == nil || errors.Is(err, syscall.ECONNREFUSED) {
+			t.Fatalf("%v, want no answer for a client outside the source ranges", err)
+		}
+	}
+}
+
+// repair does what the apply.Loop does when Observe asks for it, until that is content.
+func (l *LAN) repair(n *Node) {
+	l.t.Helper()
+	for range 100 {
+		if differs, _ := n.Direct.DetectDrift(l.t.Context()); !differs {
+			break
+		}
+		n.Apply(l.Snapshot)
+		time.Sleep(100 * time.Millisecond)
+	}
+	if lines, err := n.Direct.Diff(); len(lines) > 0 || err != nil {
+		l.t.Error(lines, err)
+	}
+}
+
+func TestTheRulesAreAdoptedRepairedAndRemoved(t *testing.T) {
+	l := NewLAN(t, 2)
+	l.Set(l.web("r r"), nil)
+	n := l.Announcer(Addrs[0].Addr())
+	const list = "nft -a list table ip minato-direct | head -n 1; nft list map ip minato-direct first | tr , '\\n' | wc -l"
+	before := shell(t, n.NS, list)
+	n.Restart()
+	n.Apply(l.Snapshot.WithPeers(nil))
+	if got := shell(t, n.NS, list); got != before || !n.Joined {
+		t.Errorf("before the first heartbeats: %s, want %s; joined: %t", got, before, n.Joined)
+	}
+	l.repair(n)
+	if got := shell(t, n.NS, list); got != before {
+		t.Errorf("after them: %s, want %s", got, before)
+	}
+
+	shell(t, n.NS, "nft flush map ip minato-direct first")
+	if lines, _ := n.Direct.Diff(); len(lines) != 1 || !strings.Contains(lines[0], "172.30.0.200:80") {
+		t.Errorf("the differences are %q", lines)
+	}
+	for _, damage := range []string{"list tables", "flush table ip minato-direct", "delete table ip6 minato-direct"} {
+		shell(t, n.NS, "nft %s", damage)
+		l.repair(n)
+	}
+	l.expectPods("node1-0 node2-0")
+
+	plain := l.web("r r")
+	plain.DSR = false
+	l.Set(plain, nil)
+	l.expectPlain()
+}
+
+func (l *LAN) expectPlain() {
+	l.t.Helper()
+	for _, n := range l.Nodes {
+		if tables := shell(l.t, n.NS, "nft list tables"); strings.Contains(tables, "direct") {
+			l.t.Errorf("%s has %s", n.Name, tables)
+		}
+	}
+	if got := l.Clients[0].Count(l.t, 20); len(got) != 1 {
+		l.t.Errorf("the address leads to %v", got)
+	}
+}
+
+// A guest runs this test without the module. Elsewhere, that is imitated.
+func TestWithoutDupTheServiceIsPlainLocal(t *testing.T) {
+	if _, err := os.Stat("/etc/modprobe.d/no-dup.conf"); err != nil {
+		t.Setenv(nfnl.UnsupportedExprsEnv, "dup")
+	}
+	l := NewLAN(t, 2)
+	l.Set(l.Service("shop", "r r", Addrs[0]), nil)
+	l.Set(l.Service("shop", "r r", Addrs[0]), nil)
+	l.expectPlain()
+	n := l.Announcer(Addrs[0].Addr())
+	if n.Joined || len(n.Events) != 1 || !strings.Contains(n.Events[0], "its kernel lacks nft_dup for IPv4") {
+		t.Errorf("joined: %t; Events: %q", n.Joined, n.Events)
+	}
+}
+
+func TestAnAddressOnASecondLinkIsPlainLocal(t *testing.T) {
+	l, at := NewLAN(t, 1), netip.MustParseAddrPort("172.30.5.200:80")
+	n := l.Nodes[0]
+	shell(t, n.NS, "ip link add eth1 up type veth peer name other; ip address add 172.30.5.1/24 dev eth1")
+	l.Set(l.Service("shop", "r", at), nil)
+	if all, _ := n.Direct.DSRPorts(at.Addr()); all != nil || !strings.Contains(fmt.Sprint(n.Events), "than eth0") {
+		t.Errorf("spread: %v; Events: %q", all, n.Events)
+	}
+}

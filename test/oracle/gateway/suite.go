@@ -1,5 +1,0 @@
-//go:build suite
-
-package gateway
-
-import _ "sigs.k8s.io/gateway-api/conformance" // keeps the suite's requirements in go.mod
