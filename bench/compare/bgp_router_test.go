@@ -14,6 +14,7 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/router"
 )
 
@@ -34,7 +35,7 @@ func (w *world) startRouter(t *testing.T, i int, asn uint32, node router.Neighbo
 	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		if yes, err := ns.IsListening(netip.AddrPortFrom(routerAddr(i), 179), unix.IPPROTO_TCP); yes {
 			return r, ns
-		} else if time.Since(start) > netnstest.LongTimeout {
+		} else if time.Since(start) > poll.Timeout {
 			t.Fatalf("BIRD does not listen: %v", err)
 		}
 	}

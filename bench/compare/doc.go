@@ -1,6 +1,6 @@
 // Package compare measures minato-agent beside the programs that do the same work: kube-proxy in its nftables and
 // iptables modes, CoreDNS 1.15.0, NSD, nginx, haproxy, Traefik and MetalLB's speaker. All of them get the same objects
-// from the same API (test/kit/fakeapi) or from a file, in the same run. `make bench-compare` prints the rows of
+// from the same API (test/kit/fakeapi) or from a file, in the same run. `make bench SUITE=compare` prints the rows of
 // bench/RESULTS.md:
 //
 //	TestNode         memory and processor time of a node, idle and while endpoints change

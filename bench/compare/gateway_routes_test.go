@@ -17,7 +17,7 @@ import (
 
 	"minato/internal/model"
 	"minato/test/kit/fakeapi"
-	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // gateway is a Gateway with its routes and its proxy.
@@ -136,7 +136,7 @@ func (c *routeClient) get(host, page string) (body string, err error) {
 		}
 		c.conn = conn
 	}
-	if err = c.conn.SetDeadline(time.Now().Add(netnstest.LongTimeout)); err == nil {
+	if err = c.conn.SetDeadline(time.Now().Add(poll.Timeout)); err == nil {
 		body, err = clientConn{Conn: c.conn}.get(host, page)
 	}
 	if err != nil && !errors.As(err, new(statusError)) {

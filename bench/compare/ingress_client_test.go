@@ -14,7 +14,7 @@ import (
 	"net/netip"
 	"time"
 
-	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // All proxies are measured with TLS 1.3 and these parameters. Their own preferences differ, and so would the costs.
@@ -48,7 +48,7 @@ func (s *site) open(p runningProxy, over protocol, from netip.Addr, host, page s
 	}
 	c.Conn = c.tcp
 	body := ""
-	err = c.SetDeadline(time.Now().Add(netnstest.LongTimeout))
+	err = c.SetDeadline(time.Now().Add(poll.Timeout))
 	if err == nil && over.tls {
 		c.Conn, err = handshake(c.tcp, host, over)
 	}

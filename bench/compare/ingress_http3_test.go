@@ -26,7 +26,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/test/kit/fakeapi"
-	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // http3QUIC is compared only with Traefik, which has the same library. Debian's h2load lacks it, so the clients run in
@@ -126,7 +126,7 @@ func (s *site) dialHTTP3(t *testing.T, p runningProxy) (client *http.Client, han
 		t.Fatalf("%s: the cipher suite is %s", p.name, tls.CipherSuiteName(got))
 	}
 	transport := (&http3.Transport{DisableCompression: true}).NewClientConn(c)
-	return &http.Client{Transport: transport, Timeout: netnstest.LongTimeout}, func() {
+	return &http.Client{Transport: transport, Timeout: poll.Timeout}, func() {
 		c.CloseWithError(0, "")
 		socket.Close()
 	}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // requestCase is a load of clients that keep their connections, and each wait for an answer before they ask again.
@@ -121,7 +122,7 @@ func (s *site) measureRequests(t *testing.T, p runningProxy, c requestCase) (tim
 	duration := warmUp + *window + 50*time.Millisecond
 	log := filepath.Join(t.TempDir(), "requests")
 	defer os.Remove(log)
-	ctx, cancel := context.WithTimeout(t.Context(), duration+netnstest.LongTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), duration+poll.Timeout)
 	defer cancel()
 	var out bytes.Buffer
 	cmd := exec.CommandContext(ctx, "taskset", append([]string{"-c", "0", "h2load", "--log-file", log,

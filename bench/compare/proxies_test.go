@@ -40,7 +40,7 @@ func TestProxies(t *testing.T) {
 func needPrograms(t *testing.T) {
 	t.Helper()
 	if *programs == "" {
-		t.Skip("it takes long, and the programs to compare: make bench-compare")
+		t.Skip("it takes long, and the programs to compare: make bench SUITE=compare")
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"minato/internal/statuswriter"
 	"minato/internal/sys/netns"
 	"minato/test/kit/load"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -191,7 +192,7 @@ func (c churn) each(n int, request func(i int) error) {
 	}
 }
 
-func (c churn) await(check func() error) { world.Eventually(c.b, churnPatience, check) }
+func (c churn) await(check func() error) { poll.OKWithin(c.b, churnPatience, check) }
 
 func (c churn) resolve(node int, server, service, address string) error {
 	name := service + ".default.svc.cluster.local."

@@ -17,6 +17,7 @@ import (
 
 	"minato/internal/run/instance"
 	"minato/internal/sys/netns"
+	"minato/test/kit/agenttest"
 	"minato/test/kit/netnstest"
 	"minato/test/kit/world"
 )
@@ -45,10 +46,7 @@ func instanceProgram(b *testing.B, w *world.World) program {
 
 // startWorkloads runs the workloads of minato-agent against the instance's API, each in the network of an idle pod.
 func startWorkloads(b *testing.B, w *world.World) (agent, dns, ingress program) {
-	file := filepath.Join(b.TempDir(), "minato-agent")
-	if out, err := exec.Command("go", "build", "-o", file, "minato/cmd/minato-agent").CombinedOutput(); err != nil {
-		b.Fatalf("build minato-agent: %v\n%s", err, out)
-	}
+	file := agenttest.Binary(b)
 	container, _ := os.Readlink("/proc/self/ns/pid")
 	start := func(name string, flags ...string) program {
 		w.Kubectl(b, "run", name, "--image=busybox", "--image-pull-policy=Never", "--", "sleep", "inf")

@@ -21,6 +21,7 @@ import (
 	"minato/internal/cluster/nodes"
 	"minato/test/kit/load"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -88,7 +89,7 @@ func deploy(b *testing.B, w *world.World, name, lifecycle, addr string, port int
 	}
 	w.Kubectl(b, "apply", "-f", file)
 	w.Kubectl(b, "rollout", "status", "deployment/"+name, "--timeout=60s")
-	world.Eventually(b, 20*time.Second, func() error {
+	poll.OKWithin(b, 20*time.Second, func() error {
 		if r := w.OnLAN("curl", "-s", "-o", "/dev/null", "-m", "1", "http://"+addr); r.Err != nil {
 			return fmt.Errorf("%s does not answer: %w", addr, r.Err)
 		}

@@ -188,7 +188,8 @@ var rules = []struct {
 		"k8s.io/kubernetes only in cluster and the kubectl command",
 		"it is not a supported library, so each of its releases may break our code",
 		func(s source, imp string) bool {
-			return strings.HasPrefix(imp, "k8s.io/kubernetes/") && !within(s.pkg, "internal/cluster", "internal/cli/kubectl")
+			return strings.HasPrefix(imp, "k8s.io/kubernetes/") &&
+				!within(s.pkg, "internal/cluster", "internal/cli/kubectl", "test/kit")
 		},
 	},
 	{
@@ -212,6 +213,13 @@ var rules = []struct {
 		func(s source, imp string) bool {
 			return s.pkg == "internal/dataplane/nftables/assign" &&
 				slices.Contains([]string{"context", "net", "os", "time", "log/slog", "sync"}, imp)
+		},
+	},
+	{
+		"only tests import the test kit",
+		"its fakes and its shortcuts must not reach a binary",
+		func(s source, imp string) bool {
+			return strings.HasPrefix(imp, module+"test/") && !within(s.pkg, "test", "bench")
 		},
 	},
 	{
@@ -281,6 +289,39 @@ func TestAgentLinksNoKubernetesAndNoStore(t *testing.T) {
 	visit("cmd/minato-agent")
 	if !seen["internal/dataplane/nftables/kernel"] || !seen["internal/source/kube"] {
 		t.Error("the search did not find the data path of minato-agent, so this test checks nothing")
+	}
+}
+
+func TestOnlyTheKitHasPackagesForTests(t *testing.T) {
+	used := map[string]bool{"internal/archtest": true}
+	all := sources(t)
+	for _, s := range all {
+		for _, imp := range s.imports {
+			if !within(s.pkg, "test", "bench") {
+				used[strings.TrimPrefix(imp, module)] = true
+			}
+		}
+	}
+
+	for _, s := range all {
+		if within(s.pkg, "internal") && s.ast.Name.Name != "main" && !used[s.pkg] {
+			t.Errorf("no program uses %s: move it to test/kit, or delete it", s.file)
+		}
+	}
+}
+
+func TestEverySuiteIsInATier(t *testing.T) {
+	entries, err := os.ReadDir("../../test")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	makefile := read(t, "Makefile")
+	for _, e := range entries {
+		hasTarget := strings.Contains(makefile, "\ntest-"+e.Name()+":")
+		if e.IsDir() && !hasTarget && e.Name() != "kit" && e.Name() != "cmd" {
+			t.Errorf("no target of make runs test/%s: move it into a tier", e.Name())
+		}
 	}
 }
 

@@ -199,8 +199,7 @@ func TestTestsThatPagesNameExist(t *testing.T) {
 	}
 }
 
-// The README links to the index, so every page is at most two links away. The other pages directly in docs only point
-// to new places, for the messages that name them.
+// The README links to the index, so every page is at most two links away.
 func TestIndexNamesEveryPage(t *testing.T) {
 	if !strings.Contains(pageAt(t, "README.md").text, "(docs/README.md)") {
 		t.Error("README.md does not link to docs/README.md")
@@ -208,8 +207,7 @@ func TestIndexNamesEveryPage(t *testing.T) {
 	index := pageAt(t, "docs/README.md")
 	for _, p := range pages(t) {
 		rel, below := strings.CutPrefix(p.file, "docs/")
-		moved := strings.HasPrefix(p.text, "# This page has moved\n")
-		if below && p != index && !moved && !strings.Contains(index.text, "("+rel+")") {
+		if below && p != index && !strings.Contains(index.text, "("+rel+")") {
 			t.Errorf("docs/README.md does not link to %s", rel)
 		}
 	}

@@ -14,7 +14,7 @@ var engines = []string{"internal/proxy/http1", "internal/proxy/http2", "internal
 func TestOnlyOneEngineSpeaksThroughNetHTTP(t *testing.T) {
 	harmless, found := regexp.MustCompile(`^(Status|Method|SameSite|Cookie$|TimeFormat$|Header$|Request$)`), 0
 	for _, s := range sources(t) {
-		if !within(s.pkg, "internal/proxy") || within(s.pkg, "internal/proxy/nethttp", "test/kit/proxytest") {
+		if !within(s.pkg, "internal/proxy") || within(s.pkg, "internal/proxy/nethttp") {
 			continue
 		}
 		ast.Inspect(s.ast, func(n ast.Node) bool {

@@ -82,12 +82,9 @@ func TestTheReferenceListsEveryNameInMinatosDomain(t *testing.T) {
 	}
 }
 
-// Released programs and charts print these pages and sections.
+// The programs and the chart of the last release print these pages and sections.
 func TestThePagesThatReleasesNameStillExist(t *testing.T) {
 	for file, sections := range map[string][]string{
-		"agent.md": nil, "kube-proxy.md": nil, "loadbalancer.md": nil,
-		"install.md":               {"Go back", "Troubleshooting"},
-		"migrate.md":               {"Host ports", "Move DNS by hand", "Remove MetalLB", "Remove ingress-nginx"},
 		"start/install.md":         {"Go back"},
 		"migrate/coredns.md":       {"Move DNS by hand"},
 		"migrate/metallb.md":       {"Remove MetalLB"},

@@ -20,8 +20,8 @@ import (
 	"minato/internal/source"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/netns"
-	"minato/test/kit/dnstest"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // config is for a node without any parts, in a namespace of its own.
@@ -105,7 +105,7 @@ func TestSocketsAreClaimedOnlyOnceEveryServerHasItsPorts(t *testing.T) {
 			for name := range ports {
 				if name != late {
 					start(name)
-					dnstest.Await(t, "the ports of "+name, func() bool { return listens(name) })
+					poll.Until(t, "the ports of "+name, func() bool { return listens(name) })
 				}
 			}
 			if n.HasClaimedSockets() {
@@ -113,7 +113,7 @@ func TestSocketsAreClaimedOnlyOnceEveryServerHasItsPorts(t *testing.T) {
 			}
 
 			start(late)
-			dnstest.Await(t, "the sockets to be claimed", n.HasClaimedSockets)
+			poll.Until(t, "the sockets to be claimed", n.HasClaimedSockets)
 			if !listens(late) {
 				t.Errorf("the sockets count as claimed, but not all of %v are open", ports[late])
 			}
@@ -133,7 +133,7 @@ func TestAFirstDNSServerNeedsNoCorefileToHaveClaimedItsSockets(t *testing.T) {
 	start := starter(t, d.Start)
 	start("DNS")
 	start("DNS probes")
-	dnstest.Await(t, "the sockets to be claimed", d.hasClaimedSockets)
+	poll.Until(t, "the sockets to be claimed", d.hasClaimedSockets)
 }
 
 // starter returns a function that runs one component of the Start methods until the test ends.
@@ -189,7 +189,7 @@ func TestANodeWithoutPartsAnswers(t *testing.T) {
 		t.Errorf("it starts %q", got)
 	}
 	starter(t, n.Start)("health checks")
-	dnstest.Await(t, "the sockets to be claimed", n.HasClaimedSockets)
+	poll.Until(t, "the sockets to be claimed", n.HasClaimedSockets)
 	n.SetMuted(true)
 	n.WaitForSocketsClosed()
 	if ports, known := n.IngressPorts(); !known || ports.HTTP != 0 || len(n.Problems()) > 0 {

@@ -16,6 +16,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/handover"
+	"minato/test/kit/poll"
 )
 
 // limited starts a world in a process with so many files and so much memory.
@@ -59,7 +60,7 @@ func TestTheStreamsOfOneClientLeaveRoomForOthers(t *testing.T) {
 	if statuses[200] != 6+42/2 || statuses[503] != 13 {
 		t.Errorf("the statuses are %v", statuses)
 	}
-	eventually(t, "the refusals to count as the client's limit", func() bool {
+	poll.Until(t, "the refusals to count as the client's limit", func() bool {
 		return w.metric("requests_by_cause_total limited i-events default") == 13
 	})
 	begins(t, "another client", askOver(w.dialFrom(2), "other"), "200 hello")
@@ -120,7 +121,7 @@ func TestIdleConnectionsToBackendsMakeRoom(t *testing.T) {
 		begins(t, "a request", askOver(c, fmt.Sprint("x", n)), "200 new")
 	}
 	begins(t, "the connection to the first backend", askOver(c, "x0"), "200 new")
-	eventually(t, "the end of idle connections", func() bool { return open.Load() <= 14 })
+	poll.Until(t, "the end of idle connections", func() bool { return open.Load() <= 14 })
 }
 
 func TestTheOldestIdleConnectionMakesRoom(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/proxy/spool"
+	"minato/test/kit/poll"
 	"minato/test/kit/testenv"
 )
 
@@ -135,7 +136,7 @@ func TestABodyWithoutRoomIsStreamed(t *testing.T) {
 					"200 "+describeBody(c.length, text) {
 					t.Error(got)
 				}
-				eventually(t, "each byte is counted once", func() bool {
+				poll.Until(t, "each byte is counted once", func() bool {
 					return w.metric("received_bytes_total i-x default") == c.size
 				})
 			})
@@ -208,7 +209,7 @@ func TestAMirrorGetsABufferedBody(t *testing.T) {
 	w.change(i, func(i *model.Ingress) { i.EditPolicy().Mirrors = []model.Mirror{{Server: "http://mirror.default.svc"}} })
 	for _, text := range []string{"small", numbered(100_000)} {
 		got := do(t, w.client(false, nil), http.MethodPost, "http://x/", withoutLength(text))
-		eventually(t, "the copy", func() bool { return len(copies) > 0 })
+		poll.Until(t, "the copy", func() bool { return len(copies) > 0 })
 		if copied := <-copies; copied != text || got != "200 "+describeBody(int64(len(text)), text) {
 			t.Errorf("the mirror has %d of %d bytes, and the backend says %s", len(copied), len(text), got)
 		}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"minato/internal/route"
+	"minato/test/kit/poll"
 )
 
 func TestEachFailureKeepsItsCauseInTheLogAndTheMetrics(t *testing.T) {
@@ -76,7 +77,7 @@ func TestEachFailureKeepsItsCauseInTheLogAndTheMetrics(t *testing.T) {
 	log := make(lines, 1)
 	s := startSite(t, func(c *Config) { c.AccessLog, c.AccessLogWriter = route.LogJSON, log })
 	s.apply(documents...)
-	eventually(t, "listening", s.Listening)
+	poll.Until(t, "listening", s.Listening)
 
 	for _, c := range cases {
 		do(t, s.client(false, nil), http.MethodPost, "http://"+c.name+"/", strings.NewReader(c.body))
@@ -85,7 +86,7 @@ func TestEachFailureKeepsItsCauseInTheLogAndTheMetrics(t *testing.T) {
 		}
 	}
 
-	eventually(t, "the requests to end", func() bool { return s.chain.Metrics.ActiveRequests() == 0 })
+	poll.Until(t, "the requests to end", func() bool { return s.chain.Metrics.ActiveRequests() == 0 })
 	counted := map[string]string{}
 	for series, n := range metrics(t, s.Server) {
 		if labels := strings.Fields(series); labels[0] == "requests_by_cause_total" {
@@ -137,7 +138,7 @@ func TestWhatAnyClientCanProvokeHasACauseOfItsOwn(t *testing.T) {
 		<-r.Context().Done()
 	})
 	s.apply(ingressClass, serviceAt("a", slow), ingressOf("a", "a", "a", 80, "limit-connections: '1'"))
-	eventually(t, "listening", s.Listening)
+	poll.Until(t, "listening", s.Listening)
 
 	first := connect(t, s.plain)
 	io.WriteString(first, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
@@ -163,7 +164,7 @@ func TestARouteCountsItsCausesApartFromIngresses(t *testing.T) {
 	s := startRoutes(t, "{matches: [{path: {value: /missing}}], "+refs("nosuch")+"},"+to("empty"), serviceAt("empty"))
 	s.send(http.MethodGet, "http://x/missing")
 	s.send(http.MethodGet, "http://x/")
-	eventually(t, "the requests to end", func() bool { return s.chain.Metrics.ActiveRequests() == 0 })
+	poll.Until(t, "the requests to end", func() bool { return s.chain.Metrics.ActiveRequests() == 0 })
 	for _, cause := range []string{"invalid_route", "no_endpoint"} {
 		if s.metric("minato_gateway_requests_by_cause_total "+cause+" HTTPRoute default r") != 1 {
 			t.Errorf("%s was not counted once: %v", cause, metrics(t, s.Server))

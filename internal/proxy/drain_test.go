@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"minato/internal/model"
+	"minato/test/kit/poll"
 )
 
 // backendsOf lists the proxy's connections to the backends of a Service.
@@ -22,7 +23,7 @@ func (w *world) backendsOf(service string) (all []model.Connection) {
 // expectDrained ends the one connection of a Service, after its backend has been removed. The client must notice.
 func (w *world) expectDrained(service string, client io.Reader) error {
 	w.t.Helper()
-	eventually(w.t, "one connection to the backend", func() bool { return len(w.backendsOf(service)) == 1 })
+	poll.Until(w.t, "one connection to the backend", func() bool { return len(w.backendsOf(service)) == 1 })
 	w.edit(func(e *model.Editor) { e.SetService(newService(service, nobody(w.t))) })
 	w.BackendConns().CloseConnections(w.backendsOf(service), func([]model.Connection, error) {})
 	_, err := io.ReadAll(client)
@@ -56,7 +57,7 @@ func TestAWebSocketEndsOnlyWithItsOwnService(t *testing.T) {
 		t.Errorf("through the other Service: %q %v", line, err)
 	}
 	other.Close()
-	eventually(t, "the closed connection to be forgotten", func() bool { return len(w.backendsOf("y")) == 0 })
+	poll.Until(t, "the closed connection to be forgotten", func() bool { return len(w.backendsOf("y")) == 0 })
 }
 
 func TestADrainedResponseDoesNotLookComplete(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/proxy/wire"
+	"minato/test/kit/poll"
 	"minato/test/kit/proxytest"
 )
 
@@ -108,7 +109,7 @@ func TestAClientThatTakesNothingLosesItsResponse(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer res.Body.Close()
-		eventually(t, "the end of the request", func() bool {
+		poll.Until(t, "the end of the request", func() bool {
 			return w.metric("requests_total "+i.Name.Name+" default 2xx") == 1
 		})
 	})

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"minato/internal/source"
+	"minato/test/kit/poll"
 )
 
 // readingIngresses has the annotations of Ingresses whose filters read the values of headers, by their hosts.
@@ -63,7 +64,7 @@ func startReaders(t testing.TB) map[string]string {
 `, host, text))
 	}
 	s.open(target, documents...)
-	eventually(t, "listening", s.Listening)
+	poll.Until(t, "listening", s.Listening)
 	for host, addr := range addrs {
 		begins(t, host, askOver(connect(t, addr), host), "200")
 	}

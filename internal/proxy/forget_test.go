@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"minato/internal/model"
+	"minato/test/kit/poll"
 )
 
 // remembers reports whether the server has metrics of an Ingress.
@@ -20,7 +21,7 @@ func TestADeletedIngressIsForgotten(t *testing.T) {
 	stays := w.change(w.serve("y", saying(t, "y")), limited)
 	w.get("http://x/")
 	w.get("http://y/")
-	eventually(t, "the requests to be counted", func() bool { return w.remembers(gone.Name) && w.remembers(stays.Name) })
+	poll.Until(t, "the requests to be counted", func() bool { return w.remembers(gone.Name) && w.remembers(stays.Name) })
 	w.change(stays, func(i *model.Ingress) { i.EditPolicy().SkipAccessLog = true })
 	w.edit(func(e *model.Editor) { e.DeleteIngress(gone.Name) })
 	if w.remembers(gone.Name) || !w.remembers(stays.Name) {
@@ -42,7 +43,7 @@ func TestARequestThatOutlivesItsIngressLeavesNoMetrics(t *testing.T) {
 		w.edit(func(e *model.Editor) { e.DeleteIngress(i.Name) })
 	}()
 	w.get("http://x/")
-	eventually(t, "the request to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
+	poll.Until(t, "the request to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 	if w.remembers(i.Name) {
 		t.Error("the metrics of the deleted Ingress are kept")
 	}

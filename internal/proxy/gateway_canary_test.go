@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"minato/test/kit/poll"
 )
 
 // The tests in this file imitate the HTTPRoutes of Flagger, and of the Gateway API plugin of Argo Rollouts. Neither
@@ -115,5 +117,5 @@ func TestFlaggerMirrorsToACanaryWithoutAWeight(t *testing.T) {
 	s := startRoutes(t, rule, serviceAt("web-primary", saying(t, "web-primary")), serviceAt("web-canary", canary))
 
 	s.wantOnly("web-primary", "http://shop.test/")
-	eventually(t, "a copy of each request", func() bool { return copies.Load() == 20 })
+	poll.Until(t, "a copy of each request", func() bool { return copies.Load() == 20 })
 }

@@ -16,6 +16,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+
+	"minato/test/kit/poll"
 )
 
 // under is a rule for a prefix.
@@ -129,7 +131,7 @@ func TestRoutesMirrorToPools(t *testing.T) {
 		serviceAt("a", echo(t)), copying("m"), copying("never"))
 	begins(t, "answer", do(t, s.client(false, nil), http.MethodPost, "http://x/p?q", strings.NewReader("body")),
 		"200 /p?q host=x X-Test=share")
-	eventually(t, "the copies to end", func() bool { return s.chain.MirrorsInFlight() == 0 })
+	poll.Until(t, "the copies to end", func() bool { return s.chain.MirrorsInFlight() == 0 })
 	if len(copies) != 1 {
 		t.Fatalf("%d copies", len(copies))
 	}
@@ -197,7 +199,7 @@ func TestRoutesTimeOut(t *testing.T) {
 		under("/backoff", "timeouts: {request: 20ms}, retry: {attempts: 1, backoff: 1h}, "+refs("dead")),
 		serviceAt("dead", nobody(t)), serviceAt("silent", streams(t, func(c net.Conn) { io.Copy(io.Discard, c) })))
 	begins(t, "attempt", s.get("http://x/attempt"), "504")
-	eventually(t, "two retries", func() bool { return s.metric("minato_gateway_retries_total HTTPRoute default r") == 2 })
+	poll.Until(t, "two retries", func() bool { return s.metric("minato_gateway_retries_total HTTPRoute default r") == 2 })
 	begins(t, "request", s.get("http://x/request"), "504")
 	begins(t, "backoff", s.get("http://x/backoff"), "504")
 }

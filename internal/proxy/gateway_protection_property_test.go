@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	annotation "minato/internal/source/nginx"
+	"minato/test/kit/poll"
 )
 
 // randomProtection returns valid settings, each as "KEY: VALUE".
@@ -93,7 +94,7 @@ func TestAnIngressAndARouteWithTheSameProtectionAgree(t *testing.T) {
 	}
 	apply("first", []string{"satisfy: all"})
 	s.await(target, true)
-	eventually(t, "listening", s.Listening)
+	poll.Until(t, "listening", s.Listening)
 
 	clientsAt := func(addr string) []*http.Client {
 		w := &world{t: t, secure: addr}

@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"minato/test/kit/poll"
 )
 
 // usersSecret has the user ada with the password "secret", in both formats.
@@ -134,7 +136,7 @@ func TestMirrorsAndRetriesGetOnlyAdmittedRequests(t *testing.T) {
 	// The retries of a request do not count as requests of the client.
 	begins(t, "no password", s.statuses("/denied"), "401")
 	begins(t, "the password", s.statuses("/admitted /admitted /limited", basicHeader("ada:secret")), "503 503 429")
-	eventually(t, "the end of the copies", func() bool { return s.chain.MirrorsInFlight() == 0 })
+	poll.Until(t, "the end of the copies", func() bool { return s.chain.MirrorsInFlight() == 0 })
 
 	if attempts.Load() != 6 || len(copies) != 2 {
 		t.Fatalf("the backend got %d requests, and the mirror %d", attempts.Load(), len(copies))
@@ -217,7 +219,7 @@ func TestCountersBelongToAKindARouteAndAConfigMap(t *testing.T) {
 	route := routeTo("g", "HTTPRoute", "r", rules)
 
 	s.open(target, base, ingress, grpcRoute, route, configMap("c", twoRequests))
-	eventually(t, "listening", s.Listening)
+	poll.Until(t, "listening", s.Listening)
 	begins(t, "two rules with one ConfigMap", s.statuses("/a /b /a /b"), "200 200 429 429")
 	begins(t, "another ConfigMap", s.statuses("/d /a /d /d"), "200 429 200 429")
 	begins(t, "another route", s.statuses("/other /a /other /other"), "200 429 200 429")
@@ -255,7 +257,7 @@ func TestARouteLimitsConcurrentRequests(t *testing.T) {
 
 	close(release)
 	<-slow
-	eventually(t, "a free slot", func() bool { return s.statuses("/") == "200" })
+	poll.Until(t, "a free slot", func() bool { return s.statuses("/") == "200" })
 }
 
 func TestAGRPCClientGetsTheStatusOfAFailedCheck(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 func TestPortsOfGatewaysOpenAndCloseOneByOne(t *testing.T) {
@@ -40,7 +41,7 @@ func TestPortsOfGatewaysOpenAndCloseOneByOne(t *testing.T) {
 	before := changes.Load()
 	other.Close()
 	s.await(taken, true)
-	eventually(t, "OnChange", func() bool { return changes.Load() > before })
+	poll.Until(t, "OnChange", func() bool { return changes.Load() > before })
 	begins(t, "b", askOver(connect(t, at(taken)), "x")+s.Problem()+".", "200 b.")
 
 	s.apply(a)
@@ -79,7 +80,7 @@ func TestAConnectionStaysWithItsPort(t *testing.T) {
 			s.latestPlan = s.Plan()
 			s.apply(rest, next(target))
 			url := map[bool]string{false: "http://x/", true: "https://x/"}[name == "TLS"]
-			eventually(t, "the new owner", func() bool {
+			poll.Until(t, "the new owner", func() bool {
 				res, err := s.client(false, nil).Get(url)
 				if err != nil {
 					return false
@@ -155,7 +156,7 @@ func TestNoRequestFailsWhileARouteIsEdited(t *testing.T) {
 	for i := range 60 {
 		s.apply(fixed, versions[i%len(versions)])
 		before := answers.Load()
-		eventually(t, "answers", func() bool { return answers.Load() > before+4 || t.Failed() })
+		poll.Until(t, "answers", func() bool { return answers.Load() > before+4 || t.Failed() })
 	}
 	done.Store(true)
 	clients.Wait()
@@ -180,7 +181,7 @@ func TestARouteAndAnIngressOfOneNameAreRecordedApart(t *testing.T) {
 `
 	ingress := s.plain
 	s.open(target, fixed, routeTo("g", "HTTPRoute", "r", to("a"), "x"))
-	eventually(t, "listening", s.Listening)
+	poll.Until(t, "listening", s.Listening)
 	for _, c := range [][3]string{
 		{ingress, "x", `"ingress":"default/r","backend"`},
 		{at(target), "x", `"gateway":"default/g","routeKind":"HTTPRoute","route":"default/r","backend"`},
@@ -191,7 +192,7 @@ func TestARouteAndAnIngressOfOneNameAreRecordedApart(t *testing.T) {
 			t.Errorf("the line is %s, want %s", line, c[2])
 		}
 	}
-	eventually(t, "the requests to end", func() bool { return s.chain.Metrics.ActiveRequests() == 0 })
+	poll.Until(t, "the requests to end", func() bool { return s.chain.Metrics.ActiveRequests() == 0 })
 	const ofIngress, ofRoute = "requests_total r default 2xx", "minato_gateway_requests_total HTTPRoute default r 2xx"
 	if s.metric(ofIngress) != 1 || s.metric(ofRoute) != 1 || s.metric("minato_gateway_requests_total    4xx") != 1 {
 		t.Errorf("the metrics are %v", metrics(t, s.Server))

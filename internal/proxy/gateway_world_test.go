@@ -16,6 +16,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/test/kit/filesource"
+	"minato/test/kit/poll"
 )
 
 // site is a world whose snapshots come from YAML.
@@ -58,7 +59,7 @@ func (s *site) open(target uint16, documents ...string) {
 
 func (s *site) await(target uint16, want bool) {
 	s.t.Helper()
-	eventually(s.t, fmt.Sprintf("listening at %d: %t", target, want), func() bool {
+	poll.Until(s.t, fmt.Sprintf("listening at %d: %t", target, want), func() bool {
 		listening, known := s.ListensOnTargetPort(target)
 		return known && listening == want
 	})

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"minato/test/kit/poll"
 )
 
 const (
@@ -31,7 +33,7 @@ func startIngresses(t *testing.T, documents ...string) *site {
 	class := "---\n{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: minato}, " +
 		"spec: {controller: minato.io/ingress}}\n"
 	s.apply(append(documents, class)...)
-	eventually(t, "listening", s.Listening)
+	poll.Until(t, "listening", s.Listening)
 	return s
 }
 

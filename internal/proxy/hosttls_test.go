@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/test/kit/poll"
 )
 
 // These tests have what test/oracle/nginx cannot show: connections that outlive a change, and several classes.
@@ -44,7 +45,7 @@ func startClasses(t *testing.T, keys map[string]string, documents ...string) *si
 	s := startSite(t, func(c *Config) { c.AccessLogWriter = io.Discard })
 	s.takeOver(keys)
 	s.apply(append(documents, ownClass)...)
-	eventually(t, "listening", s.Listening)
+	poll.Until(t, "listening", s.Listening)
 	return s
 }
 

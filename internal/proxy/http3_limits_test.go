@@ -19,6 +19,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/sys/connlimit"
+	"minato/test/kit/poll"
 )
 
 // rejected reports whether a client was told that it may send its request again.
@@ -74,7 +75,7 @@ func TestUnfinishedHeadsOfHTTP3UseUpOnlyTheShareOfTheirClient(t *testing.T) {
 		t.Error("twenty clients of HTTP/3 leave nothing for the clients of TCP")
 	}
 	greedy.CloseWithError(0, "")
-	eventually(t, "the share is free again", func() bool { return tryQUIC(t, s.secure, "a.test", nil) == "200 web" })
+	poll.Until(t, "the share is free again", func() bool { return tryQUIC(t, s.secure, "a.test", nil) == "200 web" })
 }
 
 func answerEndlessly(w http.ResponseWriter, r *http.Request) {
@@ -151,7 +152,7 @@ func TestTheTimeoutsOfParametersHoldForHTTP3(t *testing.T) {
 // awaitFarewell waits until the server has closed a connection, and has said so.
 func awaitFarewell(t *testing.T, c *quic.Conn) {
 	t.Helper()
-	eventually(t, "the end of the connection", func() bool { return c.Context().Err() != nil })
+	poll.Until(t, "the end of the connection", func() bool { return c.Context().Err() != nil })
 	if _, told := errors.AsType[*quic.ApplicationError](context.Cause(c.Context())); !told {
 		t.Errorf("the connection has ended with %v", context.Cause(c.Context()))
 	}

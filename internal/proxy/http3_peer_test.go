@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/quic-go/quic-go"
+
+	"minato/test/kit/poll"
 )
 
 // transportAt sends from an address of the loopback.
@@ -56,7 +58,7 @@ func TestSourceRangesHoldForHTTP3AndForAClientThatMoves(t *testing.T) {
 	if err := errors.Join(path.Probe(ctx), path.Switch()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the end of the connection", func() bool { // the server follows once it has checked the new path
+	poll.Until(t, "the end of the connection", func() bool { // the server follows once it has checked the new path
 		if res, err := client.Get("https://a.test/"); err == nil {
 			res.Body.Close()
 		}

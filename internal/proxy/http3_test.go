@@ -21,6 +21,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/netns"
+	"minato/test/kit/poll"
 )
 
 const withHTTP3 = "use-http3: 'true'"
@@ -28,7 +29,7 @@ const withHTTP3 = "use-http3: 'true'"
 // awaitUDP waits until the server has a UDP port, or has given it up.
 func awaitUDP(t *testing.T, addr string, want bool) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("UDP at %s: %t", addr, want), func() bool {
+	poll.Until(t, fmt.Sprintf("UDP at %s: %t", addr, want), func() bool {
 		listens, err := netns.NS{}.IsListening(netip.MustParseAddrPort(addr), syscall.IPPROTO_UDP)
 		return err == nil && listens == want
 	})
@@ -179,7 +180,7 @@ func TestHTTP3ResumesSessionsWithoutEarlyData(t *testing.T) {
 	s, target, sessions := startSite(t, nil), freeTarget(t), tls.NewLRUClientSessionCache(1)
 	s.open(target, withParameters(secureSite(t, target, saying(t, "web")), withHTTP3))
 	awaitUDP(t, s.secure, true)
-	eventually(t, "a resumed session", func() bool {
+	poll.Until(t, "a resumed session", func() bool {
 		c, err := dialQUIC(t, s.secure, "a.test", nil, sessions)
 		if err != nil {
 			t.Fatal(err)
@@ -199,7 +200,7 @@ func TestHTTP3CountsForTheLimitOfConnections(t *testing.T) {
 	idle := mustDialQUIC(t, s.secure)
 	begins(t, "before", do(t, overQUIC(idle), http.MethodGet, "https://a.test/", nil), "200 web")
 	var others []*connlimit.QUICSlot
-	eventually(t, "the idle connection makes room", func() bool {
+	poll.Until(t, "the idle connection makes room", func() bool {
 		from := netip.AddrFrom4([4]byte{192, 0, 2, byte(len(others))})
 		if slot := limits.Budget.AdmitQUIC(from, func() {}); slot != nil {
 			slot.FinishHandshake(time.Now())
@@ -230,7 +231,7 @@ func TestAStoppingProxyFinishesItsRequestsOverHTTP3(t *testing.T) {
 		t.Fatal(err)
 	}
 	go s.stop()
-	eventually(t, "new clients are refused", func() bool {
+	poll.Until(t, "new clients are refused", func() bool {
 		_, err := dialQUIC(t, s.secure, "a.test", nil, nil)
 		refusal, _ := errors.AsType[*quic.TransportError](err)
 		return refusal != nil && refusal.ErrorCode == quic.ConnectionRefused
@@ -253,10 +254,10 @@ func TestATakenUDPPortIsReportedAndNotOffered(t *testing.T) {
 	}
 	defer taken.Close()
 	s.open(target, withParameters(secureSite(t, target, saying(t, "web")), withHTTP3))
-	eventually(t, "the problem", func() bool { return strings.Contains(s.Problem(), "HTTP/3 is not served") })
+	poll.Until(t, "the problem", func() bool { return strings.Contains(s.Problem(), "HTTP/3 is not served") })
 	if got := s.altSvc(t, "https://a.test/"); got != "" {
 		t.Errorf("Alt-Svc is %q", got)
 	}
 	taken.Close()
-	eventually(t, "the offer", func() bool { return s.altSvc(t, "https://a.test/") != "" && s.Problem() == "" })
+	poll.Until(t, "the offer", func() bool { return s.altSvc(t, "https://a.test/") != "" && s.Problem() == "" })
 }

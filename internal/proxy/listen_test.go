@@ -20,6 +20,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/route"
+	"minato/test/kit/poll"
 )
 
 // newCertificate makes a certificate for names, and the pool that trusts it.
@@ -142,11 +143,11 @@ func TestThePortsAreTakenOnlyWhileThereIsAnIngress(t *testing.T) {
 	}
 	i := w.serve("x", saying(t, "x"))
 	w.edit(func(e *model.Editor) { e.DeleteIngress(i.Name) })
-	eventually(t, "no listening any more", func() bool {
+	poll.Until(t, "no listening any more", func() bool {
 		at, known := w.ListenPorts()
 		return known && at == route.Ports{}
 	})
-	eventually(t, "the port to be free", func() bool {
+	poll.Until(t, "the port to be free", func() bool {
 		l, err := net.Listen("tcp", w.plain)
 		if err == nil {
 			l.Close()
@@ -174,7 +175,7 @@ func TestATakenPortIsAProblemUntilItIsFree(t *testing.T) {
 		e.SetIngress(&model.Ingress{Name: model.IngressName{Namespace: "d", Name: "i"}, Served: true,
 			DefaultBackend: &model.IngressBackend{Service: "s", Port: 80}})
 	})
-	eventually(t, "the problem", func() bool { return w.Problem() != "" })
+	poll.Until(t, "the problem", func() bool { return w.Problem() != "" })
 	if p := w.Problem(); w.Listening() || !strings.Contains(p, "another program has "+w.plain) {
 		t.Errorf("listening %t: %s", w.Listening(), p)
 	}
@@ -184,7 +185,7 @@ func TestATakenPortIsAProblemUntilItIsFree(t *testing.T) {
 		l.Close()
 	}
 	other.Close()
-	eventually(t, "listening", func() bool { return w.Listening() && w.Problem() == "" })
+	poll.Until(t, "listening", func() bool { return w.Listening() && w.Problem() == "" })
 }
 
 func TestWherePortsAreSharedATakenOneIsReplaced(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"minato/internal/model"
+	"minato/test/kit/poll"
 )
 
 // bindingLogins is a backend that remembers a login for its connection, and answers with the user. open counts the
@@ -55,7 +56,7 @@ func (w *world) connectWith(t *testing.T, protocol string) (c *http.Client, end 
 		conn := mustDialQUIC(t, w.secure)
 		return overQUIC(conn), func() { conn.CloseWithError(0, "") }
 	}
-	eventually(t, "listening", w.Listening)
+	poll.Until(t, "listening", w.Listening)
 	c = w.client(protocol == "HTTP/2", nil)
 	return c, c.CloseIdleConnections
 }
@@ -79,7 +80,7 @@ func TestALoginOfAConnectionServesOnlyItsClient(t *testing.T) {
 		if t.Failed() {
 			return
 		}
-		eventually(t, "the end of the login", func() bool { leave(); return open.Load() == 0 })
+		poll.Until(t, "the end of the login", func() bool { leave(); return open.Load() == 0 })
 	}
 }
 

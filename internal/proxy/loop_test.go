@@ -6,6 +6,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"minato/test/kit/poll"
 )
 
 const (
@@ -19,7 +21,7 @@ func TestALoopEnds(t *testing.T) {
 	if got := w.get("http://x/"); !strings.HasPrefix(got, "508 ") {
 		t.Errorf("got %s", got)
 	}
-	eventually(t, "all requests to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
+	poll.Until(t, "all requests to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 	// The last one is refused before its Ingress is known.
 	if n := w.metric("requests_total "+i.Name.Name+" default 5xx") + w.metric("requests_total   5xx"); n != maxPasses+1 {
 		t.Errorf("the request passed %d times, want %d", n, maxPasses+1)

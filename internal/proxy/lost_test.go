@@ -20,6 +20,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/sys/connlimit"
+	"minato/test/kit/poll"
 )
 
 var ackTimeout = flag.Duration("ack-timeout", time.Second, "the proxy's own is 1m")
@@ -128,7 +129,7 @@ func (l *lossy) awaitAcks(t *testing.T) {
 	defer l.mu.Unlock()
 	raw, _ := l.sockets[1].SyscallConn()
 	raw.Control(func(fd uintptr) {
-		eventually(t, "all ACKs", func() bool {
+		poll.Until(t, "all ACKs", func() bool {
 			queued, err := unix.IoctlGetInt(int(fd), unix.SIOCOUTQ)
 			return err == nil && queued == 0
 		})
@@ -189,9 +190,9 @@ func TestABackendWhosePacketsAreDroppedIsAvoidedUntilItReturns(t *testing.T) {
 				func(i *model.Ingress) { *i.EditPolicy() = annotated(t, annotations) })
 			client := w.client(true, nil)
 			ask := func() string { return do(t, client, http.MethodGet, "https://x/", nil) }
-			eventually(t, "a first response", func() bool { return ask() == "200 lossy" })
+			poll.Until(t, "a first response", func() bool { return ask() == "200 lossy" })
 			l.drop(true)
-			eventually(t, "a report", func() bool { askBriefly(*client, "https://x/"); return report.Load() != nil })
+			poll.Until(t, "a report", func() bool { askBriefly(*client, "https://x/"); return report.Load() != nil })
 			if f := report.Load(); f.Backend.String() != l.Addr().String() || f.Route.Name != "i-x" ||
 				!strings.Contains(f.Text, "Service default/x is avoided") {
 				t.Errorf("the report is %+v", f)
@@ -204,7 +205,7 @@ func TestABackendWhosePacketsAreDroppedIsAvoidedUntilItReturns(t *testing.T) {
 				t.Errorf("%d requests have tried it", n)
 			}
 			l.drop(false)
-			eventually(t, "its return", func() bool { return ask() == "200 lossy" })
+			poll.Until(t, "its return", func() bool { return ask() == "200 lossy" })
 		})
 	}
 }
@@ -240,7 +241,7 @@ func TestShortDeadlinesDoNotEjectAHealthyBackend(t *testing.T) {
 	})
 	w.serveGRPC(naming(t, l, "slow"))
 	client := w.client(true, nil)
-	eventually(t, "a probe", func() bool { askBriefly(*client, "https://x/slow"); return probed.Load() })
+	poll.Until(t, "a probe", func() bool { askBriefly(*client, "https://x/slow"); return probed.Load() })
 	w.edit(func(e *model.Editor) {
 		e.SetService(newService("x", l.Addr().String(), naming(t, listenTCP(t), "other")))
 	})

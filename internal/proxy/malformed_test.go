@@ -14,6 +14,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/route"
+	"minato/test/kit/poll"
 	"minato/test/kit/proxytest"
 )
 
@@ -59,7 +60,7 @@ func (w *world) expectRefusal(family, reason string, send func()) {
 	}
 	want := counts()
 	send()
-	eventually(w.t, "a refusal for "+reason, func() bool { return !maps.Equal(counts(), want) })
+	poll.Until(w.t, "a refusal for "+reason, func() bool { return !maps.Equal(counts(), want) })
 	want[family+"malformed_requests_total "+reason]++
 	if got := counts(); !maps.Equal(got, want) {
 		w.t.Errorf("%s: got %v, want %v", reason, got, want)

@@ -16,6 +16,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/route"
+	"minato/test/kit/poll"
 )
 
 // metrics returns the counters and the numbers of observations, by name and labels.
@@ -47,7 +48,7 @@ func TestRequestsAreCountedForEachIngress(t *testing.T) {
 		do(t, w.client(false, nil), http.MethodPost, "http://x/", strings.NewReader("abc"))
 	}
 	w.get("http://y/")
-	eventually(t, "the requests to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
+	poll.Until(t, "the requests to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 	got := metrics(t, w.Server)
 	for name, want := range map[string]float64{
 		"requests_total i-x default 2xx": 8, "requests_total   4xx": 1, "request_duration_seconds i-x default": 8,
@@ -75,7 +76,7 @@ func TestResponsesAreCountedByTheirCode(t *testing.T) {
 	for _, url := range []string{"x/200", "x/200", "x/204", "x/404", "x/599", "x/600", "x/999", "y/"} {
 		w.get("http://" + url)
 	}
-	eventually(t, "the requests to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
+	poll.Until(t, "the requests to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 	got := metrics(t, w.Server)
 	maps.DeleteFunc(got, func(name string, _ float64) bool { return !strings.HasPrefix(name, "responses_total") })
 	want := map[string]float64{
@@ -105,7 +106,7 @@ func TestTheAccessLogHasALineForEachRequest(t *testing.T) {
 		w.get("http://quiet/")
 		w.raw("POST /a?b=%22&c HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\nUser-Agent: say \"hello\"\r\nX-Request-Id: 7\r\n" +
 			"Authorization: Basic bWU6c2VjcmV0\r\nConnection: close\r\n\r\nabc")
-		eventually(t, "the request to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
+		poll.Until(t, "the request to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 		got := lines.String()
 		if format == route.LogJSON {
 			var line struct {

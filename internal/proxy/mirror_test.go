@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"minato/internal/model"
+	"minato/test/kit/poll"
 )
 
 // mirrored serves host x with a mirror, which tells all requests that it gets.
@@ -69,8 +70,8 @@ const (
 
 // sent waits for all copies of the requests that were answered, and returns how many have arrived.
 func (w *world) sent(copies <-chan string) int {
-	eventually(w.t, "the end of all requests", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
-	eventually(w.t, "the end of all copies", func() bool { return w.chain.MirrorsInFlight() == 0 })
+	poll.Until(w.t, "the end of all requests", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
+	poll.Until(w.t, "the end of all copies", func() bool { return w.chain.MirrorsInFlight() == 0 })
 	return len(copies)
 }
 
@@ -195,7 +196,7 @@ func TestAMirrorOutsideOfTheClusterNeedsAValidCertificate(t *testing.T) {
 
 	for class, want := range map[string]int{"minato": 0, "nginx": 1} {
 		s.apply(ownClass, serviceAt("a", app), tlsIngress("a", class, "x", "mirror-target=https://192.0.2.1/"))
-		eventually(t, "listening", s.Listening)
+		poll.Until(t, "listening", s.Listening)
 		begins(t, class, s.world.get("http://x/"), "200 a")
 		if got := s.sent(copies); got != want {
 			t.Errorf("class %s: %d copies, want %d", class, got, want)

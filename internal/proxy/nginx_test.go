@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"minato/internal/model"
+	"minato/test/kit/poll"
 )
 
 // nginx starts nginx with the hosts of a configuration, each a name and its locations, and returns its address.
@@ -36,7 +37,7 @@ proxy_http_version 1.1;
 		t.Fatal(err)
 	}
 	startProgram(t, "nginx", "-e", "stderr", "-p", dir, "-c", file)
-	eventually(t, "nginx to listen", func() bool {
+	poll.Until(t, "nginx to listen", func() bool {
 		c, err := net.Dial("tcp", at)
 		if err == nil {
 			c.Close()

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/iotest"
 )
 
 // version2 is a header of the PROXY protocol's version 2.
@@ -26,6 +27,7 @@ var proxyHeaders = []struct{ name, header, want string }{
 	{"extensions", version2("\x21", "\x11", "\x01\x01\x01\x01\x02\x02\x02\x02\x03\xe8\x01\xbb"+strings.Repeat("x", 1000)),
 		"1.1.1.1:1000 2.2.2.2:443"},
 	{"a health check in version 2", version2("\x20", "\x00", ""), "none"},
+	{"an unknown client in version 2", version2("\x21", "\x00", ""), "none"},
 	{"no header", "GET / HTTP/1.1\r\nHost: x\r\n\r\n", "error"},
 	{"nothing", "", "error"},
 	{"a line that does not end", "PROXY TCP4 " + strings.Repeat("1", 1000), "error"},
@@ -52,6 +54,17 @@ func readHeaderOf(text string) (result, rest string) {
 		return "none", string(after)
 	}
 	return from.String() + " " + to.String(), string(after)
+}
+
+func TestAProxyHeaderMayArriveInPieces(t *testing.T) {
+	for _, c := range proxyHeaders {
+		if c.want == "error" {
+			continue
+		}
+		if _, _, err := readProxyHeader(bufio.NewReaderSize(iotest.OneByteReader(strings.NewReader(c.header)), 128)); err != nil {
+			t.Errorf("%s: %v", c.name, err)
+		}
+	}
 }
 
 func TestHeadersOfTheProxyProtocol(t *testing.T) {

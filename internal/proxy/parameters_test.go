@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"minato/internal/route"
+	"minato/test/kit/poll"
 )
 
 func configMap(name, data string) string {
@@ -127,7 +128,7 @@ func TestParametersOfTheIngressClass(t *testing.T) {
 	s, web := startSite(t, nil), describing(t)
 	for _, c := range parameterCases {
 		s.apply(classSite(t, web, c.data))
-		eventually(t, "listening", s.Listening)
+		poll.Until(t, "listening", s.Listening)
 		if got := observe(dialTLS12(t, s.secure, c.first)); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.data, got, c.want)
 		}
@@ -144,7 +145,7 @@ func TestMistakesInTheParametersOfAClassFailClosed(t *testing.T) {
 		t.Errorf("without ranges, the shared port has %+v", edge)
 	}
 	s.apply(strings.Replace(classSite(t, web, ""), "scope: Namespace, namespace: default, ", "", 1))
-	eventually(t, "listening", s.Listening)
+	poll.Until(t, "listening", s.Listening)
 	begins(t, "without a namespace", do(t, s.client(true, nil), http.MethodGet, "https://a.test/", nil), "503")
 	s.apply(strings.Replace(classSite(t, web, ""), "{kind: ConfigMap, scope", "{apiGroup: a.test, kind: Other, scope", 1))
 	begins(t, "with another kind", do(t, s.client(true, nil), http.MethodGet, "https://a.test/", nil), "200 web")
@@ -179,7 +180,7 @@ func TestAnIngressStopsTrustingTheHeaderOfThePROXYProtocolToo(t *testing.T) {
 	const balanced = "use-proxy-protocol: 'true'" + ofLoopback
 	for later, want := range map[string]string{balanced + ", hsts: 'false'": "200 backend 192.0.2.3", "": "421"} {
 		s.apply(classSite(t, web, balanced))
-		eventually(t, "listening", s.Listening)
+		poll.Until(t, "listening", s.Listening)
 		c := dialTLS12(t, s.secure, "PROXY TCP4 192.0.2.3 192.0.2.9 1 443\r\n")
 		begins(t, "before", observe(c), "200 backend 192.0.2.3")
 		s.apply(classSite(t, web, later))
@@ -233,7 +234,7 @@ func TestChangesOfParametersDoNotPileUpEngines(t *testing.T) {
 		begins(t, "a new connection", observe(c), unchanged)
 		c.Close()
 	}
-	eventually(t, "the old engines end", func() bool {
+	poll.Until(t, "the old engines end", func() bool {
 		return strings.Count(stacks(), "nethttp.(*listener).Accept") <= maxEngineSets
 	})
 }

@@ -16,6 +16,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/route"
+	"minato/test/kit/poll"
 )
 
 func passing(i *model.Ingress) { i.Passthrough = true }
@@ -93,7 +94,7 @@ func TestABackendEndsTLS(t *testing.T) {
 	if got := w.get("https://y/"); got != "200 y" {
 		t.Errorf("another host at the same port: %s", got)
 	}
-	eventually(t, "both ends to be closed", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
+	poll.Until(t, "both ends to be closed", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 }
 
 func TestConnectionsWithPassthroughOutliveTheirBackend(t *testing.T) {
@@ -207,11 +208,11 @@ func TestAddressesAreCheckedBeforePassthrough(t *testing.T) {
 	welcome := w.dialX(t, trust, "PROXY TCP4 1.1.1.1 2.2.2.2 1000 443\r\n")
 	welcome.expect("a x me")
 	welcome.Close()
-	eventually(t, "the connection to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
+	poll.Until(t, "the connection to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 	if err := w.dialX(t, trust, "PROXY TCP4 3.3.3.3 2.2.2.2 1000 443\r\n").Handshake(); err == nil {
 		t.Error("another address is let in")
 	}
-	eventually(t, "the connection to end", func() bool { return metrics(t, w.Server)["requests_total i-x default 4xx"] == 1 })
+	poll.Until(t, "the connection to end", func() bool { return metrics(t, w.Server)["requests_total i-x default 4xx"] == 1 })
 	w.stop()
 	for _, want := range []string{`1.1.1.1 - - [`, `"- - TLS" 200 0 "-" "-"`, `3.3.3.3 - - [`, `"- - TLS" 403 0 "-" "-"`} {
 		if !strings.Contains(lines.String(), want) {

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"minato/internal/model"
+	"minato/test/kit/poll"
 )
 
 func TestADeadBackendIsNotNoticed(t *testing.T) {
@@ -185,11 +186,11 @@ func TestConnectionsAreReusedAndEndWithTheirBackend(t *testing.T) {
 		t.Errorf("%d connections after 20 requests, one after the other", n)
 	}
 	w.edit(func(e *model.Editor) { e.SetService(newService("x")) })
-	eventually(t, "the idle connection to be closed", func() bool { return open.Load() == 0 })
+	poll.Until(t, "the idle connection to be closed", func() bool { return open.Load() == 0 })
 	w.edit(func(e *model.Editor) { e.SetService(newService("x", addr)) })
 	w.get("http://x/")
 	w.edit(func(e *model.Editor) { e.DeleteIngress(i.Name) })
-	eventually(t, "the idle connection to be closed with the route", func() bool { return open.Load() == 0 })
+	poll.Until(t, "the idle connection to be closed with the route", func() bool { return open.Load() == 0 })
 }
 
 // TestNoRequestFailsWhileBackendsChange is a rolling update in small: backends are taken out, and shut down then. What
@@ -245,7 +246,7 @@ func (a *answered) now() (n [len(answered{})]int32) {
 func (a *answered) more(t *testing.T, n int32) {
 	t.Helper()
 	before := a.now()
-	eventually(t, "some answers to each client", func() bool {
+	poll.Until(t, "some answers to each client", func() bool {
 		for i, now := range a.now() {
 			if now < before[i]+n {
 				return false

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"minato/internal/model"
+	"minato/test/kit/poll"
 )
 
 // socket is an open WebSocket to echoUpgrade.
@@ -153,7 +154,7 @@ func TestAnEditOfAnIngressClosesTheWebSocketsThatItRefuses(t *testing.T) {
 			shared := ownClass + serviceAt("app", echoUpgrade(t)) + serviceAt("auth", auth)
 			checkSockets(t, s, cases, cases["a denylist"], func(objects string) {
 				s.apply(shared, objects)
-				eventually(t, "listening", s.Listening)
+				poll.Until(t, "listening", s.Listening)
 			})
 			if questions.Load() != 6 {
 				t.Errorf("the auth server was asked %d times, want once for each of six handshakes", questions.Load())
@@ -322,7 +323,7 @@ func TestAStreamOfEventsEndsOnceItIsRefusedAndOld(t *testing.T) {
 				s := patientSite(t)
 				s.takeOver(map[string]string{"worker-shutdown-timeout": c.timeout})
 				s.apply(shared, open)
-				eventually(t, "listening", s.Listening)
+				poll.Until(t, "listening", s.Listening)
 
 				res, err := s.client(http2, nil).Get("https://x/")
 				if err != nil {

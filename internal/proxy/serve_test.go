@@ -15,6 +15,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"minato/internal/model"
+	"minato/test/kit/poll"
 )
 
 func TestRequestsGoByHostAndPath(t *testing.T) {
@@ -269,7 +270,7 @@ func TestASilentBackendGetsARequestOnce(t *testing.T) {
 	w.change(i, func(i *model.Ingress) { i.EditPolicy().Upstream.ReadTimeout = 200 * time.Millisecond })
 	w.get("http://x/")
 	got := w.get("http://x/silent")
-	eventually(t, "a request", func() bool { return requests.Load() > 0 })
+	poll.Until(t, "a request", func() bool { return requests.Load() > 0 })
 	if !strings.HasPrefix(got, "504 ") || requests.Load() != 1 {
 		t.Errorf("the backend got %d requests, and the client %q", requests.Load(), got)
 	}

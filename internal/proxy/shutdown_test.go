@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/sys/handover"
+	"minato/test/kit/poll"
 )
 
 // startPod runs the proxy of an Ingress pod that gives WebSockets almost no time.
@@ -152,7 +153,7 @@ func TestAReplacedProcessWaitsForRequests(t *testing.T) {
 	defer serving.Wait()
 	defer cancel()
 	serving.Go(func() { sockets.AwaitSuccessor(ctx, path, func() {}, func() {}) })
-	eventually(t, "the socket for a successor", func() bool { _, err := os.Stat(path); return err == nil })
+	poll.Until(t, "the socket for a successor", func() bool { _, err := os.Stat(path); return err == nil })
 	inherited, err := handover.Inherit(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)

@@ -73,7 +73,7 @@ func (c *requestCounter) take() string {
 // startProgram runs a program until the test ends, and skips the test if it is not installed.
 func startProgram(t *testing.T, name string, args ...string) io.Reader {
 	t.Helper()
-	testenv.SkipIfShort(t) // `make test` installs no servers
+	testenv.SkipIfShort(t)
 	cmd := exec.Command(testenv.RequireBinary(t, name), args...)
 	cmd.Stderr = t.Output()
 	out, err := cmd.StdoutPipe()

@@ -21,6 +21,7 @@ import (
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/nethttp"
 	"minato/internal/route"
+	"minato/test/kit/poll"
 )
 
 // echoUpgrade switches protocols and sends back what it gets, line by line.
@@ -81,7 +82,7 @@ func TestWebSocket(t *testing.T) {
 		}
 		c.Close()
 	}
-	eventually(t, "both ends to be closed", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
+	poll.Until(t, "both ends to be closed", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 }
 
 // TestASwitchThatNobodyAskedForEndsTheConnection: requests behind it would not be checked any more.
@@ -295,7 +296,7 @@ func TestAnAnswerBeforeTheEndOfTheBodyArrives(t *testing.T) {
 	if err != nil || res.StatusCode != http.StatusForbidden {
 		t.Fatalf("%v %v", res, err)
 	}
-	eventually(t, "the request to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
+	poll.Until(t, "the request to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 }
 
 func TestTrailersAndEarlyHints(t *testing.T) {
@@ -342,7 +343,7 @@ func TestAClientThatGoesAwayEndsTheRequestAtTheBackend(t *testing.T) {
 			t.Error("the backend goes on")
 		}
 		<-done
-		eventually(t, "the count of the request", func() bool {
+		poll.Until(t, "the count of the request", func() bool {
 			return w.metric("requests_total "+i.Name.Name+" default 0") == 1
 		})
 	})

@@ -18,6 +18,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/proxy/wire"
 	"minato/internal/sys/handover"
+	"minato/test/kit/poll"
 )
 
 // streamWorld is an Ingress pod whose class has one port of tcp-services, and no Ingress.
@@ -39,7 +40,7 @@ func startStreamWith(t *testing.T, sockets *handover.Set, change func(*model.Pro
 		c.HandoverSockets = sockets
 	})}
 	w.edit(func(*model.Editor) {})
-	eventually(t, "listening", w.Listening)
+	poll.Until(t, "listening", w.Listening)
 	w.addr = nobody(t)
 	w.class = model.ProxyConfig{Class: "nginx", StreamSettings: model.StreamSettings{IdleTimeout: wait, MaxAttempts: 3},
 		Streams: []model.Stream{{Protocol: model.TCP, Port: netip.MustParseAddrPort(w.addr).Port(), ServicePort: 80,
@@ -202,7 +203,7 @@ func TestAStreamWaitsForItsPort(t *testing.T) {
 		t.Errorf("the problem is %q", problem)
 	}
 	other.Close()
-	eventually(t, "the port", func() bool { return w.Problem() == "" })
+	poll.Until(t, "the port", func() bool { return w.Problem() == "" })
 	if got := w.finish(w.dial("127.0.0.1"), ""); got != "a\n" {
 		t.Errorf("got %q", got)
 	}
@@ -218,7 +219,7 @@ func TestASuccessorTakesOverTheSocketsOfStreams(t *testing.T) {
 	defer serving.Wait()
 	defer cancel()
 	serving.Go(func() { sockets.AwaitSuccessor(ctx, path, func() {}, func() {}) })
-	eventually(t, "the socket for a successor", func() bool { _, err := os.Stat(path); return err == nil })
+	poll.Until(t, "the socket for a successor", func() bool { _, err := os.Stat(path); return err == nil })
 	inherited, err := handover.Inherit(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)

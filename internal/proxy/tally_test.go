@@ -10,12 +10,13 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"minato/internal/model"
+	"minato/test/kit/poll"
 )
 
 // expectTallies compares the recent requests with lines of the form "KIND ROUTE SERVICE:PORT CAUSE COUNT".
 func expectTallies(t *testing.T, s *Server, want ...string) {
 	t.Helper()
-	eventually(t, "the requests to end", func() bool { return s.chain.Metrics.ActiveRequests() == 0 })
+	poll.Until(t, "the requests to end", func() bool { return s.chain.Metrics.ActiveRequests() == 0 })
 
 	var got []string
 	requests, _ := s.RecentRequests()
@@ -50,7 +51,7 @@ func TestATallyNamesTheBackendThatIsResponsible(t *testing.T) {
 		serviceAt("a", notFound), serviceAt("good", notFound), serviceAt("down", nobody(t)),
 		ingressOf("page", "page", "a", 80, "default-backend: good", "custom-http-errors: '404'"),
 		ingressOf("no-page", "no-page", "a", 80, "default-backend: down", "custom-http-errors: '404'"))
-	eventually(t, "listening", s.Listening)
+	poll.Until(t, "listening", s.Listening)
 
 	for _, host := range []string{"by-name", "typo", "page", "no-page", "unknown", "other"} {
 		do(t, s.client(false, nil), http.MethodGet, "http://"+host+"/", nil)
@@ -69,7 +70,7 @@ func TestTalliesGoWithTheirIngress(t *testing.T) {
 	stays := w.serve("y", saying(t, "y"))
 	w.get("http://x/")
 	w.get("http://y/")
-	eventually(t, "the requests to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
+	poll.Until(t, "the requests to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 
 	w.edit(func(e *model.Editor) { e.DeleteIngress(gone.Name) })
 	if requests, _ := w.RecentRequests(); len(requests) != 1 || requests[0].Route.ObjectName != stays.Name {

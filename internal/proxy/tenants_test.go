@@ -16,6 +16,7 @@ import (
 	"minato/internal/route"
 	"minato/internal/source"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // ingressOf is an Ingress whose host leads to a Service. Annotations are written without the prefix of ingress-nginx.
@@ -95,7 +96,7 @@ func (l lab) answer(addr string, port uint16, status int) string {
 // ask applies documents, and returns the answer for a host.
 func (l lab) ask(host string, documents ...string) string {
 	l.apply(append(documents, ingressClass)...)
-	eventually(l.t, "listening", l.Listening)
+	poll.Until(l.t, "listening", l.Listening)
 	c, err := l.cfg.Netns.DialContext(l.t.Context(), "tcp", labNode+":80")
 	if err != nil {
 		l.t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/sys/connlimit"
+	"minato/test/kit/poll"
 )
 
 // endlessBody counts the bytes that its client has taken.
@@ -40,7 +41,7 @@ func waitingUploads(t *testing.T, protocol string, budget *connlimit.Budget) (c 
 		r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://a.test/", body)
 		r.Host = "slow"
 		go c.Transport.RoundTrip(r)
-		eventually(t, "the upload", func() bool { return asked.Load() > before })
+		poll.Until(t, "the upload", func() bool { return asked.Load() > before })
 		return body
 	}
 }
@@ -52,7 +53,7 @@ func TestEightWaitingUploadsHoldUpNothing(t *testing.T) {
 				connlimit.NewWithCapacity(1<<12, 384<<20, slog.New(slog.DiscardHandler)).Budget)
 			for range 8 {
 				body := upload()
-				eventually(t, "a full window", func() bool { return body.taken.Load() >= window })
+				poll.Until(t, "a full window", func() bool { return body.taken.Load() >= window })
 			}
 			large := strings.NewReader(strings.Repeat("a", int(20*window)))
 			begins(t, "a further upload", do(t, c, http.MethodPost, "https://a.test/", large), fmt.Sprint("200 ", 20*window))

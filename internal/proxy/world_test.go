@@ -26,18 +26,28 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/route"
+	"minato/test/kit/poll"
 )
 
 // wait bounds everything that a test waits for.
 const wait = time.Minute
 
-// engine is that of every world. TestMain runs all tests with each, and under -short with the default one.
+// engine is that of every world.
 var engine route.HTTPEngine
 
+// TestMain runs all tests with each engine, or only with the one that MINATO_ENGINE names. CI uses that to run them in
+// separate stages. -short and -fuzz use only the default engine.
 func TestMain(m *testing.M) {
 	flag.Parse()
-	for _, engine = range []route.HTTPEngine{route.EngineMinato, route.EngineStandard} {
-		if code := m.Run(); code != 0 || testing.Short() || flag.Lookup("test.fuzz").Value.String() != "" {
+	engines := []route.HTTPEngine{route.EngineMinato, route.EngineStandard}
+	if chosen := os.Getenv("MINATO_ENGINE"); chosen != "" {
+		engines = []route.HTTPEngine{route.HTTPEngine(chosen)}
+	} else if testing.Short() || flag.Lookup("test.fuzz").Value.String() != "" {
+		engines = engines[:1]
+	}
+
+	for _, engine = range engines {
+		if code := m.Run(); code != 0 {
 			os.Exit(code)
 		}
 	}
@@ -137,15 +147,6 @@ func stacks() string {
 	return string(buf[:runtime.Stack(buf, true)])
 }
 
-func eventually(t testing.TB, what string, is func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(wait); !is(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("never came: %s\n%s", what, stacks())
-		}
-	}
-}
-
 // edit makes the next snapshot and takes the server through both phases.
 func (w *world) edit(f func(*model.Editor)) {
 	w.t.Helper()
@@ -174,7 +175,7 @@ func (w *world) serve(host string, backends ...string) *model.Ingress {
 		e.SetIngress(i)
 		e.SetService(newService(host, backends...))
 	})
-	eventually(w.t, "listening", w.Listening)
+	poll.Until(w.t, "listening", w.Listening)
 	return i
 }
 

@@ -1,5 +1,3 @@
-//go:build !race
-
 package route_test
 
 import (
@@ -17,6 +15,7 @@ import (
 	"minato/internal/route/table"
 	"minato/internal/source"
 	"minato/test/kit/filesource"
+	"minato/test/kit/testenv"
 )
 
 // target is a path of a Service, as one kind of server reads it.
@@ -212,10 +211,7 @@ func plainPaths(depth int) []string {
 // Whatever backend and path a spelling reaches, it passes all allowlists of some plain request that gets there too.
 func TestNoSpellingReachesWhatOnlyProtectedRulesLeadTo(t *testing.T) {
 	plain := plainPaths(6) // a rule strips up to three names from it, and a spelling has three
-	seeds := uint64(300)
-	if testing.Short() {
-		seeds = 50
-	}
+	seeds := testenv.PropertyTestRounds(uint64(300))
 
 	for _, kind := range []string{"Ingress", "HTTPRoute"} {
 		protectedTargets := 0

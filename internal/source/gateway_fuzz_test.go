@@ -1,5 +1,3 @@
-//go:build !race
-
 package source_test
 
 import (
@@ -12,6 +10,7 @@ import (
 
 	"minato/internal/model"
 	reader "minato/internal/source/nginx"
+	"minato/test/kit/testenv"
 )
 
 var parameterNames = strings.Fields(reader.TrustedProxyKeys + " " + reader.ClientConnectionParameters +
@@ -21,6 +20,7 @@ var parameterNames = strings.Fields(reader.TrustedProxyKeys + " " + reader.Clien
 
 // FuzzParameters: each key is in force or reported, and a tenant gains neither trust nor higher limits.
 func FuzzParameters(f *testing.F) {
+	testenv.SkipIfShort(f)
 	fuzz(f, func(t *testing.T, c *choices) {
 		m := reader.ParametersConfigMap{Name: web("p"), Data: someSettings(c, parameterNames),
 			TenantOwned: pick(c, false, true)}
@@ -96,6 +96,7 @@ func ruleFields(c *choices, kind string) fields {
 
 // FuzzGateways also has values that the CRDs refuse, because `explain -f` reads manifests that no API has seen.
 func FuzzGateways(f *testing.F) {
+	testenv.SkipIfShort(f)
 	fuzz(f, func(t *testing.T, c *choices) {
 		listener := func() fields {
 			return fields{"name": c.text("word"), "port": pick(c, 80, 443, 0), "hostname": pick(c, "", c.text("host")),

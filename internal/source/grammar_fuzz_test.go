@@ -1,5 +1,3 @@
-//go:build !race
-
 package source_test
 
 import (
@@ -21,6 +19,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/source/metallb"
+	"minato/test/kit/testenv"
 )
 
 // The tests of this file compute for a long time in one goroutine, so the race detector would only slow them down.
@@ -120,6 +119,7 @@ func ingressFields(c *choices, name string, annotations ...map[string]string) fi
 }
 
 func FuzzAnnotationsOfIngresses(f *testing.F) {
+	testenv.SkipIfShort(f)
 	names := settingNames(f)
 	fuzz(f, func(t *testing.T, c *choices) {
 		survive(t, c, func() []fields {
@@ -134,6 +134,7 @@ func FuzzAnnotationsOfIngresses(f *testing.F) {
 }
 
 func FuzzConfigMapOfIngressNginx(f *testing.F) {
+	testenv.SkipIfShort(f)
 	names := settingNames(f)
 	keys := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		return !regexp.MustCompile(`^(block|global|no|use|enable)-|-range$|-snippet$`).MatchString(name)
@@ -160,6 +161,7 @@ func FuzzConfigMapOfIngressNginx(f *testing.F) {
 }
 
 func FuzzSnippets(f *testing.F) {
+	testenv.SkipIfShort(f)
 	fuzz(f, func(t *testing.T, c *choices) {
 		snippet := func() map[string]string {
 			return map[string]string{pick(c, "configuration", "server", "auth") + "-snippet": c.text("snippet")}
@@ -174,6 +176,7 @@ func FuzzSnippets(f *testing.F) {
 }
 
 func FuzzHeaderMaps(f *testing.F) {
+	testenv.SkipIfShort(f)
 	fuzz(f, func(t *testing.T, c *choices) {
 		survive(t, c, func() []fields {
 			headers := map[string]string{}
@@ -187,6 +190,7 @@ func FuzzHeaderMaps(f *testing.F) {
 }
 
 func FuzzPasswords(f *testing.F) {
+	testenv.SkipIfShort(f)
 	fuzz(f, func(t *testing.T, c *choices) {
 		survive(t, c, func() []fields {
 			users := map[string][]byte{pick(c, "auth", "auth", "x"): []byte(c.text("users")), "bob": []byte(c.text("hash"))}
@@ -197,6 +201,7 @@ func FuzzPasswords(f *testing.F) {
 }
 
 func FuzzCertificates(f *testing.F) {
+	testenv.SkipIfShort(f)
 	curve, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		f.Fatal(err)
@@ -252,6 +257,7 @@ func balancers(c *choices) (all []fields) {
 }
 
 func FuzzPoolConfigMapAndServices(f *testing.F) {
+	testenv.SkipIfShort(f)
 	fuzz(f, func(t *testing.T, c *choices) {
 		survive(t, c, func() []fields {
 			return append(balancers(c),
@@ -261,6 +267,7 @@ func FuzzPoolConfigMapAndServices(f *testing.F) {
 }
 
 func FuzzMetalLBResourcesAndServices(f *testing.F) {
+	testenv.SkipIfShort(f)
 	fuzz(f, func(t *testing.T, c *choices) {
 		selector := func() fields {
 			return pick(c, fields{}, fields{"matchLabels": fields{"a": c.text("word")}}, fields{"matchExpressions": []fields{{

@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/apply/status"
 	"minato/internal/model"
+	"minato/test/kit/poll"
 )
 
 var minatoClass = &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "minato"},
@@ -41,13 +42,13 @@ func TestOnAClusterOnlyTheStatusIsWritten(t *testing.T) {
 	svc, slice := frontOfManifests()
 	w := startIngressWriter(t, nil, nil, minatoClass, svc, slice)
 	w.create(newAPIIngress("site", "minato"))
-	w.eventually("the address of the ready node", func() bool { return w.addresses("site") == "172.30.0.11" })
+	poll.Until(w.t, "the address of the ready node", func() bool { return w.addresses("site") == "172.30.0.11" })
 	svc.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "172.30.0.200"}}
 	if _, err := w.client.CoreV1().Services(ProxyService.Namespace).UpdateStatus(t.Context(), svc,
 		metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the load balancer's address", func() bool { return w.addresses("site") == "172.30.0.200" })
+	poll.Until(w.t, "the load balancer's address", func() bool { return w.addresses("site") == "172.30.0.200" })
 	for _, a := range w.client.Actions() {
 		byTest := a.GetVerb() == "create" && a.GetResource().Resource == "ingresses" ||
 			a.GetVerb() == "update" && a.GetResource().Resource == "services"
@@ -70,14 +71,14 @@ func TestAnIngressWithoutAReadyProxyIsTold(t *testing.T) {
 
 func TestTheClassIsMadeOnlyWhereThereIsNone(t *testing.T) {
 	w := newIngressWorld(t)
-	w.eventually("the class", func() bool {
+	poll.Until(w.t, "the class", func() bool {
 		c, err := w.client.NetworkingV1().IngressClasses().Get(t.Context(), "minato", metav1.GetOptions{})
 		return err == nil && c.Spec.Controller == model.IngressController &&
 			c.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"
 	})
 	other := newIngressWorld(t, &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "nginx"}})
 	other.create(newAPIIngress("site", "nginx"))
-	other.eventually("a round that has seen the Ingress", func() bool {
+	poll.Until(t, "a round that has seen the Ingress", func() bool {
 		s := other.builder.Current()
 		return s.Ingress(model.IngressName{Namespace: "default", Name: "site"}) != nil &&
 			slices.ContainsFunc(other.board.Entries(), func(e status.Entry) bool { return e.AppliedRevision >= s.Revision })

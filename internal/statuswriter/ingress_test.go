@@ -26,6 +26,7 @@ import (
 	"minato/internal/source"
 	"minato/internal/source/kube"
 	"minato/internal/sys/wake"
+	"minato/test/kit/poll"
 )
 
 // proxies says which nodes' proxies listen.
@@ -107,7 +108,7 @@ func startIngressWriter(t *testing.T, p *proxies, listening func(string) (routes
 		})
 	}
 	t.Cleanup(func() { cancel(); running.Wait() })
-	w.eventually("the sources to be read", func() bool {
+	poll.Until(w.t, "the sources to be read", func() bool {
 		s := builder.Current()
 		return s.Complete && s.IngressesSynced
 	})
@@ -122,15 +123,6 @@ func apiNode(name string, addrs ...string) *corev1.Node {
 		n.Status.Addresses = append(n.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: a})
 	}
 	return n
-}
-
-func (w *ingressWorld) eventually(what string, is func() bool) {
-	w.t.Helper()
-	for deadline := time.Now().Add(time.Minute); !is(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			w.t.Fatalf("never came: %s", what)
-		}
-	}
 }
 
 func newAPIIngress(name, class string) *networkingv1.Ingress {
@@ -189,7 +181,7 @@ func TestTheFrontIsThereWhileThereIsAnIngress(t *testing.T) {
 		t.Error("there is a Service before there is an Ingress")
 	}
 	w.create(newAPIIngress("site", "minato"))
-	w.eventually("the endpoints", func() bool { return w.endpoints() == "node1=172.30.0.11 node2=172.30.0.12" })
+	poll.Until(w.t, "the endpoints", func() bool { return w.endpoints() == "node1=172.30.0.11 node2=172.30.0.12" })
 	svc, err := w.client.CoreV1().Services(ProxyService.Namespace).Get(t.Context(), ProxyService.Name, metav1.GetOptions{})
 	if err != nil || svc.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal ||
 		svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
@@ -197,19 +189,19 @@ func TestTheFrontIsThereWhileThereIsAnIngress(t *testing.T) {
 	}
 	w.proxies.set("node2", false)
 	w.changed.Notify()
-	w.eventually("the node that does not listen to go", func() bool { return w.endpoints() == "node1=172.30.0.11" })
+	poll.Until(w.t, "the node that does not listen to go", func() bool { return w.endpoints() == "node1=172.30.0.11" })
 	w.proxies.set("node2", true)
 	dead := apiNode("node1", "172.30.0.11")
 	dead.Status.Conditions[0].Status = corev1.ConditionUnknown
 	if _, err := w.client.CoreV1().Nodes().UpdateStatus(t.Context(), dead, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the node that is not Ready to go", func() bool { return w.endpoints() == "node2=172.30.0.12" })
+	poll.Until(w.t, "the node that is not Ready to go", func() bool { return w.endpoints() == "node2=172.30.0.12" })
 	if err := w.client.NetworkingV1().Ingresses("default").Delete(t.Context(), "site",
 		metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("Service and endpoints to go", func() bool {
+	poll.Until(w.t, "Service and endpoints to go", func() bool {
 		_, err := w.client.CoreV1().Services(ProxyService.Namespace).Get(t.Context(), ProxyService.Name, metav1.GetOptions{})
 		return err != nil && w.endpoints() == "none"
 	})
@@ -220,22 +212,22 @@ func TestTheFrontKeepsItsEndpointsUntilTheProxiesHaveStarted(t *testing.T) {
 	w := newIngressWorld(t)
 	w.create(newAPIIngress("site", "minato"))
 	const both = "node1=172.30.0.11 node2=172.30.0.12"
-	w.eventually("the endpoints", func() bool { return w.endpoints() == both })
-	w.eventually("a snapshot with them", func() bool {
+	poll.Until(w.t, "the endpoints", func() bool { return w.endpoints() == both })
+	poll.Until(w.t, "a snapshot with them", func() bool {
 		front := w.builder.Current().Service(ProxyService)
 		return front != nil && len(slices.Collect(front.AllBackends())) == 4
 	})
 	w.proxies.start(true)
 	w.changed.Notify()
 	w.create(newAPIIngress("later", "minato"))
-	w.eventually("a round of the new process", func() bool { return w.addresses("later") != "" })
+	poll.Until(w.t, "a round of the new process", func() bool { return w.addresses("later") != "" })
 	if got := w.endpoints(); got != both {
 		t.Errorf("the endpoints are %q", got)
 	}
 	w.proxies.set("node2", false) // because another program has its port
 	w.proxies.start(false)
 	w.changed.Notify()
-	w.eventually("the node that does not listen to go", func() bool { return w.endpoints() == "node1=172.30.0.11" })
+	poll.Until(w.t, "the node that does not listen to go", func() bool { return w.endpoints() == "node1=172.30.0.11" })
 }
 
 func TestAProxyAtOtherPortsIsReachedByTheLoadBalancerAlone(t *testing.T) {
@@ -243,7 +235,7 @@ func TestAProxyAtOtherPortsIsReachedByTheLoadBalancerAlone(t *testing.T) {
 	w.proxies.setPorts(routes.Ports{HTTP: 10080, HTTPS: 10443})
 	w.changed.Notify()
 	w.create(newAPIIngress("site", "minato"))
-	w.eventually("the endpoints", func() bool { return w.endpoints() == "node1=172.30.0.11 node2=172.30.0.12" })
+	poll.Until(w.t, "the endpoints", func() bool { return w.endpoints() == "node1=172.30.0.11 node2=172.30.0.12" })
 	slice, err := w.client.DiscoveryV1().EndpointSlices(ProxyService.Namespace).Get(t.Context(),
 		ProxyService.Name, metav1.GetOptions{})
 	if err != nil || *slice.Ports[0].Port != 10080 || *slice.Ports[1].Port != 10443 {
@@ -264,9 +256,9 @@ func TestTheFrontHasEndpointsOfBothFamilies(t *testing.T) {
 	w.proxies.set("both", true)
 	w.proxies.set("six", true)
 	w.create(newAPIIngress("site", "minato"))
-	w.eventually("endpoints of IPv4",
+	poll.Until(w.t, "endpoints of IPv4",
 		func() bool { return w.endpoints() == "both=172.30.0.13 node1=172.30.0.11 node2=172.30.0.12" })
-	w.eventually("endpoints of IPv6",
+	poll.Until(w.t, "endpoints of IPv6",
 		func() bool { return w.slice("minato-ingress-ipv6") == "both=fd00:172:30::13 six=fd00:172:30::14" })
 	for name, want := range map[string]discoveryv1.AddressType{ProxyService.Name: discoveryv1.AddressTypeIPv4,
 		"minato-ingress-ipv6": discoveryv1.AddressTypeIPv6} {
@@ -278,7 +270,7 @@ func TestTheFrontHasEndpointsOfBothFamilies(t *testing.T) {
 	}
 	w.proxies.set("both", false)
 	w.changed.Notify()
-	w.eventually("the node to leave both", func() bool {
+	poll.Until(w.t, "the node to leave both", func() bool {
 		return w.endpoints() == "node1=172.30.0.11 node2=172.30.0.12" &&
 			w.slice("minato-ingress-ipv6") == "six=fd00:172:30::14"
 	})
@@ -286,7 +278,7 @@ func TestTheFrontHasEndpointsOfBothFamilies(t *testing.T) {
 		metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("both slices to go",
+	poll.Until(w.t, "both slices to go",
 		func() bool { return w.endpoints() == "none" && w.slice("minato-ingress-ipv6") == "none" })
 }
 
@@ -295,7 +287,7 @@ func TestAServiceOfTheNameThatIsNotOursIsLeftAlone(t *testing.T) {
 		Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.7"}}
 	w := newIngressWorld(t, theirs)
 	w.create(newAPIIngress("site", "minato"))
-	w.eventually("the status", func() bool { return w.addresses("site") == "172.30.0.11 172.30.0.12" })
+	poll.Until(w.t, "the status", func() bool { return w.addresses("site") == "172.30.0.11 172.30.0.12" })
 	if w.endpoints() != "none" {
 		t.Error("it has got endpoints")
 	}
@@ -303,7 +295,7 @@ func TestAServiceOfTheNameThatIsNotOursIsLeftAlone(t *testing.T) {
 		metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("a round without Ingress", func() bool {
+	poll.Until(w.t, "a round without Ingress", func() bool {
 		s := w.builder.Current()
 		return s.Ingress(model.IngressName{Namespace: "default", Name: "site"}) == nil &&
 			slices.ContainsFunc(w.board.Entries(), func(e status.Entry) bool {
@@ -319,7 +311,7 @@ func TestAServiceOfTheNameThatIsNotOursIsLeftAlone(t *testing.T) {
 func TestStatusIsTheLoadBalancersAddressOrElseTheNodes(t *testing.T) {
 	w := newIngressWorld(t)
 	w.create(newAPIIngress("site", "minato"))
-	w.eventually("addresses of nodes", func() bool { return w.addresses("site") == "172.30.0.11 172.30.0.12" })
+	poll.Until(w.t, "addresses of nodes", func() bool { return w.addresses("site") == "172.30.0.11 172.30.0.12" })
 	svc, err := w.client.CoreV1().Services(ProxyService.Namespace).Get(t.Context(), ProxyService.Name, metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -329,12 +321,12 @@ func TestStatusIsTheLoadBalancersAddressOrElseTheNodes(t *testing.T) {
 		metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the load balancer's address", func() bool { return w.addresses("site") == "172.30.0.200" })
+	poll.Until(w.t, "the load balancer's address", func() bool { return w.addresses("site") == "172.30.0.200" })
 	w.create(newAPIIngress("another", "minato"))
-	w.eventually("the same for a new Ingress", func() bool { return w.addresses("another") == "172.30.0.200" })
+	poll.Until(w.t, "the same for a new Ingress", func() bool { return w.addresses("another") == "172.30.0.200" })
 	w.create(newAPIIngress("theirs", "nginx"))
 	w.create(newAPIIngress("last", "minato"))
-	w.eventually("a later Ingress", func() bool { return w.addresses("last") == "172.30.0.200" })
+	poll.Until(w.t, "a later Ingress", func() bool { return w.addresses("last") == "172.30.0.200" })
 	if got := w.addresses("theirs"); got != "" {
 		t.Errorf("an Ingress of another class has %s", got)
 	}
@@ -374,7 +366,7 @@ func TestAnIngressThatChangesToAnotherClassLosesItsAddresses(t *testing.T) {
 	w := newIngressWorld(t)
 	w.create(newAPIIngress("site", "minato"))
 	w.create(newAPIIngress("stays", "minato"))
-	w.eventually("addresses", func() bool { return w.addresses("site") != "" && w.addresses("stays") != "" })
+	poll.Until(w.t, "addresses", func() bool { return w.addresses("site") != "" && w.addresses("stays") != "" })
 	moved, err := w.client.NetworkingV1().Ingresses("default").Get(t.Context(), "site", metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -385,12 +377,12 @@ func TestAnIngressThatChangesToAnotherClassLosesItsAddresses(t *testing.T) {
 		metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the status to be empty", func() bool { return w.addresses("site") == "" })
+	poll.Until(w.t, "the status to be empty", func() bool { return w.addresses("site") == "" })
 	theirs := newAPIIngress("theirs", "nginx")
 	theirs.Status.LoadBalancer.Ingress = []networkingv1.IngressLoadBalancerIngress{{IP: "192.0.2.7"}}
 	w.create(theirs)
 	w.create(newAPIIngress("last", "minato"))
-	w.eventually("a later round", func() bool { return w.addresses("last") != "" })
+	poll.Until(w.t, "a later round", func() bool { return w.addresses("last") != "" })
 	if w.addresses("theirs") != "192.0.2.7" || w.addresses("stays") == "" {
 		t.Errorf("theirs %q, stays %q", w.addresses("theirs"), w.addresses("stays"))
 	}
@@ -405,7 +397,7 @@ func TestTheStatusRecordsAHostThatAnotherNamespaceHadFirst(t *testing.T) {
 		return i
 	}
 	w := newIngressWorld(t, withHost("default", "other.test", 2020), withHost("shop", "shop.test", 2022))
-	w.eventually("an address", func() bool { return w.addresses("web") != "" })
+	poll.Until(w.t, "an address", func() bool { return w.addresses("web") != "" })
 	lostHosts := func(namespace string) string {
 		name := model.IngressName{Namespace: namespace, Name: "web"}
 		return strings.Join(w.builder.Current().Ingress(name).LostHosts(), " ")
@@ -417,7 +409,7 @@ func TestTheStatusRecordsAHostThatAnotherNamespaceHadFirst(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the record", func() bool { return lostHosts("default") == "shop.test" })
+	poll.Until(w.t, "the record", func() bool { return lostHosts("default") == "shop.test" })
 	if got := lostHosts("shop"); got != "" {
 		t.Errorf("the owner has lost %s", got)
 	}
@@ -425,5 +417,5 @@ func TestTheStatusRecordsAHostThatAnotherNamespaceHadFirst(t *testing.T) {
 	if err := ingresses("shop").Delete(t.Context(), "web", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the record's removal", func() bool { return lostHosts("default") == "" })
+	poll.Until(w.t, "the record's removal", func() bool { return lostHosts("default") == "" })
 }

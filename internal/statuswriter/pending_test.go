@@ -8,6 +8,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 	clienttesting "k8s.io/client-go/testing"
+
+	"minato/test/kit/poll"
 )
 
 func TestASlowWriteDelaysNoOtherAndKeepsBothItsAddresses(t *testing.T) {
@@ -53,11 +55,11 @@ func TestAnEditedServiceLeavesASharedAddressAlsoIfItsSlowWriteFails(t *testing.T
 	c.create(t, balancer("other", asks("192.0.2.201")))
 	c.wait(t, "other", "192.0.2.201") // so that the Writer knows the Service before its edit
 	c.edit(t, "tenant", "older", shares("key", 80))
-	eventually(t, "the write", asked.Load)
+	poll.Until(t, "the write", asked.Load)
 	c.create(t, balancer("late", asks("192.0.2.201"), createdAt(9))) // so that there is a round meanwhile
 	c.waitEvent(t, "Service/late Warning AllocationFailed")
 	release()
-	eventually(t, "an end of the sharing", func() bool { return c.addrs(t, "older") != c.addrs(t, "web") })
+	poll.Until(t, "an end of the sharing", func() bool { return c.addrs(t, "older") != c.addrs(t, "web") })
 	if got := c.addrs(t, "web"); got != "192.0.2.200" {
 		t.Errorf("web has moved to %q", got)
 	}

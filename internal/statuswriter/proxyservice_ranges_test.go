@@ -6,12 +6,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/model"
+	"minato/test/kit/poll"
 )
 
 func TestSourceRangesOutliveTheLastIngress(t *testing.T) {
 	w := newIngressWorld(t)
 	w.create(newAPIIngress("site", "minato"))
-	w.eventually("the endpoints", func() bool { return w.endpoints() == "node1=172.30.0.11 node2=172.30.0.12" })
+	poll.Until(w.t, "the endpoints", func() bool { return w.endpoints() == "node1=172.30.0.11 node2=172.30.0.12" })
 	services := w.client.CoreV1().Services(ProxyService.Namespace)
 	svc, err := services.Get(t.Context(), ProxyService.Name, metav1.GetOptions{})
 	if err != nil {
@@ -21,7 +22,7 @@ func TestSourceRangesOutliveTheLastIngress(t *testing.T) {
 	if _, err := services.Update(t.Context(), svc, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the ranges", func() bool {
+	poll.Until(w.t, "the ranges", func() bool {
 		s := w.builder.Current().Service(ProxyService)
 		return s != nil && len(s.SourceRanges) > 0
 	})
@@ -29,12 +30,12 @@ func TestSourceRangesOutliveTheLastIngress(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the Ingress to go", func() bool {
+	poll.Until(w.t, "the Ingress to go", func() bool {
 		return w.builder.Current().Ingress(model.IngressName{Namespace: "default", Name: "site"}) == nil
 	})
 	w.proxies.set("node2", false)
 	w.changed.Notify()
-	w.eventually("the next round", func() bool { return w.endpoints() != "node1=172.30.0.11 node2=172.30.0.12" })
+	poll.Until(w.t, "the next round", func() bool { return w.endpoints() != "node1=172.30.0.11 node2=172.30.0.12" })
 	if _, err := services.Get(t.Context(), ProxyService.Name, metav1.GetOptions{}); err != nil {
 		t.Error(err)
 	}

@@ -29,6 +29,7 @@ import (
 	"minato/internal/source"
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter"
+	"minato/test/kit/poll"
 )
 
 // patience is how long anything may take on a busy machine.
@@ -154,15 +155,6 @@ func start(t *testing.T, prepare func(*cluster), objects ...runtime.Object) *clu
 	return c
 }
 
-func eventually(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !is(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("never came: %s", what)
-		}
-	}
-}
-
 func (c *cluster) service(t *testing.T, name string) *corev1.Service {
 	t.Helper()
 	s, err := c.CoreV1().Services("default").Get(t.Context(), name, metav1.GetOptions{})
@@ -184,12 +176,12 @@ func (c *cluster) addrs(t *testing.T, name string) string {
 
 func (c *cluster) wait(t *testing.T, name, want string) {
 	t.Helper()
-	eventually(t, name+" has "+want, func() bool { return c.addrs(t, name) == want })
+	poll.Until(t, name+" has "+want, func() bool { return c.addrs(t, name) == want })
 }
 
 func (c *cluster) waitEvent(t *testing.T, want string) {
 	t.Helper()
-	eventually(t, want, func() bool {
+	poll.Until(t, want, func() bool {
 		return slices.ContainsFunc(c.events.list(), func(e string) bool { return strings.HasPrefix(e, want) })
 	})
 }
@@ -276,11 +268,11 @@ func TestWhyThereIsNoAddressIsToldOnceForEachReason(t *testing.T) {
 	c := start(t, nil, balancer("web", asks("203.0.113.1")))
 	c.waitEvent(t,
 		`Service/web Warning AllocationFailed Failed to allocate IP for "default/web": "203.0.113.1" is not allowed in config`)
-	eventually(t, "the reason on the board", func() bool {
+	poll.Until(t, "the reason on the board", func() bool {
 		e := c.board.Entries()
 		return len(e) == 1 && strings.HasPrefix(e[0].Note, `default/web: "203.0.113.1" is not allowed in config`)
 	})
-	eventually(t, "the newest revision, since nothing is left to do", func() bool {
+	poll.Until(t, "the newest revision, since nothing is left to do", func() bool {
 		return status.ReachedRevision(c.builder.Current().Revision)(c.board.Entries())
 	})
 	web := c.service(t, "web")
@@ -303,7 +295,7 @@ func TestWhyThereIsNoAddressIsToldOnceForEachReason(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.wait(t, "web", "192.0.2.201")
-	eventually(t, "no reason on the board", func() bool { return c.board.Entries()[0].Note == "" })
+	poll.Until(t, "no reason on the board", func() bool { return c.board.Entries()[0].Note == "" })
 }
 
 func TestAnAddressThatAnotherMachineHasIsNotGiven(t *testing.T) {
@@ -335,7 +327,7 @@ func TestNoAddressIsGivenWhileNobodyCanBeAsked(t *testing.T) {
 			return nil, nil
 		}
 	}, balancer("web"))
-	eventually(t, "the reason on the board", func() bool {
+	poll.Until(t, "the reason on the board", func() bool {
 		e := c.board.Entries()
 		return len(e) == 1 && strings.Contains(e[0].Error, "network is down")
 	})
@@ -397,7 +389,7 @@ func TestOnlyWhatWasGivenHereIsTakenBack(t *testing.T) {
 func TestWithoutPoolsTheAddressesOfOthersAreLeftAlone(t *testing.T) {
 	c := start(t, nil, config("address-pools: []\n"), balancer("a", has("198.51.100.1")),
 		balancer("b", has("198.51.100.2")))
-	eventually(t, "a report", func() bool { return len(c.board.Entries()) == 1 })
+	poll.Until(t, "a report", func() bool { return len(c.board.Entries()) == 1 })
 	if a, b := c.addrs(t, "a"), c.addrs(t, "b"); a != "198.51.100.1" || b != "198.51.100.2" || c.writes.Load() != 0 {
 		t.Errorf("they have %q and %q, after %d writes", a, b, c.writes.Load())
 	}
@@ -417,7 +409,7 @@ func TestAsideWhileMetalLBRuns(t *testing.T) {
 	}
 	c.create(t, balancer("young", createdAt(9)))
 	c.waitEvent(t, "Service/young Warning StandingAside MetalLB in namespace metallb-system runs in this cluster")
-	eventually(t, "the reason on the board", func() bool {
+	poll.Until(t, "the reason on the board", func() bool {
 		e := c.board.Entries()
 		return len(e) == 1 && e[0].Note == "standing aside: MetalLB in namespace metallb-system serves load balancers" &&
 			status.ReachedRevision(c.builder.Current().Revision)(e)
@@ -434,7 +426,7 @@ func TestAsideWhileMetalLBRuns(t *testing.T) {
 func TestAMistakeInAPeerIsAWarningOnTheBoard(t *testing.T) {
 	c := start(t, nil, config("peers: [{my-asn: 1, peer-address: 192.0.2.1}]\n"+onePool))
 	want := []status.Observation{{Subsystem: "BGP", Text: "ConfigMap metallb-system/config: line 1: peer-asn is missing"}}
-	eventually(t, "the warning", func() bool { return slices.Equal(c.board.Findings(), want) })
+	poll.Until(t, "the warning", func() bool { return slices.Equal(c.board.Findings(), want) })
 }
 
 func TestAMassOfServicesGetsAddressesOnce(t *testing.T) {
@@ -446,7 +438,7 @@ func TestAMassOfServicesGetsAddressesOnce(t *testing.T) {
 	seen := map[string]bool{}
 	for i := range 11 {
 		name := fmt.Sprintf("s%02d", i)
-		eventually(t, name+" has an address", func() bool { return c.addrs(t, name) != "" })
+		poll.Until(t, name+" has an address", func() bool { return c.addrs(t, name) != "" })
 		seen[c.addrs(t, name)] = true
 	}
 	if len(seen) != 11 || c.writes.Load() != 11 {
@@ -462,7 +454,7 @@ func TestWhatDoesNotConcernAddressesIsReachedAtOnce(t *testing.T) {
 	if _, err := c.CoreV1().Services("default").Create(t.Context(), plain, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the revision with the other Service", func() bool {
+	poll.Until(t, "the revision with the other Service", func() bool {
 		s := c.builder.Current()
 		return s.Service(model.ServiceName{Namespace: "default", Name: "plain"}) != nil &&
 			status.ReachedRevision(s.Revision)(c.board.Entries())

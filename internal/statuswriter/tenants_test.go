@@ -15,6 +15,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/test/kit/poll"
 )
 
 func (c *cluster) create(t *testing.T, s *corev1.Service) {
@@ -75,7 +76,7 @@ func TestAnAddressFromMetalLBIsTakenBackBeforeItIsGivenAgain(t *testing.T) {
 		})
 	}, balancer("old", has("192.0.2.200"), writtenBy("controller"), asks("203.0.113.1")), balancer("new"),
 		balancer("outside", has("198.51.100.1"), writtenBy("controller")))
-	eventually(t, "attempts to take the address back", func() bool { return refused.Load() > 2 })
+	poll.Until(t, "attempts to take the address back", func() bool { return refused.Load() > 2 })
 	if got := c.addrs(t, "new"); got != "" {
 		t.Errorf("new has %s, while old still has it", got)
 	}
@@ -169,7 +170,7 @@ func TestAServiceThatEndsTheSharingWhileItGetsItsAddressLeavesIt(t *testing.T) {
 	}, balancer("older", createdAt(1), shares("key", 81)),
 		balancer("web", createdAt(2), shares("key", 80), has("192.0.2.200")))
 	c.waitEvent(t, `Service/older Normal IPAllocated Assigned IP ["192.0.2.200"]`)
-	eventually(t, "an end of the sharing", func() bool { return c.addrs(t, "older") != c.addrs(t, "web") })
+	poll.Until(t, "an end of the sharing", func() bool { return c.addrs(t, "older") != c.addrs(t, "web") })
 	if got := c.addrs(t, "web"); got != "192.0.2.200" {
 		t.Errorf("web has moved to %q", got)
 	}

@@ -227,7 +227,10 @@ func hidingPlaces() []hidingPlace {
 func TestNoOutputHasAPlantedCredential(t *testing.T) { plantCredentials(t, hidingPlaces()) }
 
 func TestNoOutputAboutChartsHasAPlantedCredential(t *testing.T) {
-	t.Setenv("PATH", testenv.RequireEnv(t, "MINATO_HELM", "test-helm"))
+	testenv.WithEachHelm(t, plantCredentialsInCharts)
+}
+
+func plantCredentialsInCharts(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	repository := httptest.NewServer(http.NotFoundHandler())
 	defer repository.Close()
@@ -298,6 +301,7 @@ func (p hidingPlace) outputs(t *testing.T, value string, flags []string) map[str
 	run("text json", "migrate", "ingress")
 	for _, to := range p.destinations {
 		run("text json", "explain", plant.Replace(to), "--from", "lan", "-v")
+		run("text", "explain", plant.Replace(to), "--from", "lan")
 	}
 
 	if p.files[objectsFile] != "" {
@@ -388,7 +392,7 @@ func TestHiddenValuesStillDecideTheRoute(t *testing.T) {
 		"httproute/shop:0":                          "argument version=v2 with argument token=***",
 		"httproute/shop:1":                          `has no rule "1"`,
 	} {
-		out := string(transcript([]string{"explain", to, "--from", "lan", "-f", "."}))
+		out := string(transcript([]string{"explain", "-v", to, "--from", "lan", "-f", "."}))
 		if !strings.Contains(out, want) || marker.MatchString(out) {
 			t.Errorf("%s: want %q and no credential, got\n%s", to, want, out)
 		}

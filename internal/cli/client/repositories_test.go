@@ -21,8 +21,7 @@ func TestRepositories(t *testing.T) { runScripts(t, "testdata/repositories") }
 
 // TestCharts is TestRepositories with the real Helm.
 func TestCharts(t *testing.T) {
-	t.Setenv("PATH", testenv.RequireEnv(t, "MINATO_HELM", "test-helm"))
-	runScripts(t, "testdata/charts")
+	testenv.WithEachHelm(t, func(t *testing.T) { runScripts(t, "testdata/charts") })
 }
 
 func runScripts(t *testing.T, folder string) {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // zones has the structure of firewalld's table.
@@ -130,13 +131,13 @@ func TestKeepRepairsIPv6(t *testing.T) {
 		"sysctl net.ipv6.conf.all.forwarding=0", "ip -6 address flush scope global dev " + HostLinkName(c.Name),
 		"ip link set " + HostLinkName(c.Name) + " down"} {
 		netnstest.Run(t, w.Host, "sh", "-ec", change)
-		await(t, "the way out after "+change, func() bool {
+		poll.Until(t, "the way out after "+change, func() bool {
 			a, err := netnstest.EchoWithShortTimeout(p.NS, "tcp", s.Addr.String())
 			return err == nil && a.Peer.String() == hostAddr6
 		})
 	}
 	netnstest.Run(t, w.Host, "nft", "table ip6 six { chain wall { type filter hook forward priority 0; drop; }; }")
-	await(t, "a finding", func() bool {
+	poll.Until(t, "a finding", func() bool {
 		f := n.HostProblems()
 		return len(f) == 1 && strings.Contains(f[0].Text, "ip6 six")
 	})
@@ -148,7 +149,7 @@ func TestTheDeadLinkOfAHostNodeIsNamed(t *testing.T) {
 	keep(t, n)
 	expect := func(text string) {
 		t.Helper()
-		await(t, text, func() bool {
+		poll.Until(t, text, func() bool {
 			f := n.HostProblems()
 			return text == "" && len(f) == 0 || text != "" && len(f) == 1 && f[0].IsError && strings.Contains(f[0].Text, text)
 		})

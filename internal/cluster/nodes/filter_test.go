@@ -17,6 +17,7 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/testenv"
 )
 
@@ -230,7 +231,7 @@ func keepFilter(t *testing.T, n *Network, host netns.NS, right func(rules string
 	})
 	defer keeping.Wait()
 	defer cancel()
-	for deadline := time.Now().Add(netnstest.LongTimeout); !right(rules(t, host)); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(poll.Timeout); !right(rules(t, host)); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("the filter stays\n%s", rules(t, host))
 		}
@@ -273,7 +274,7 @@ func TestAHostThatCannotFilterDoesNotForward(t *testing.T) {
 	}
 	t.Cleanup(func() { in.Close(); owner.Wait() })
 	fmt.Fprintf(in, "add table ip %s { flags owner; }\n", TableName(c.Name))
-	for deadline := time.Now().Add(netnstest.LongTimeout); !strings.Contains(netnstest.Run(t,
+	for deadline := time.Now().Add(poll.Timeout); !strings.Contains(netnstest.Run(t,
 		w.Host, "nft", "list", "tables"),
 		TableName(c.Name)); {
 		if time.Now().After(deadline) {

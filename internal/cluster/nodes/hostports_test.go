@@ -15,6 +15,7 @@ import (
 	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // withPorts attaches a pod to the first node with ports 8080 (TCP) and 5300 (UDP), and serves 80 and 53 in it.
@@ -172,7 +173,7 @@ func TestAPodDoesNotReachItsNodesLoopback(t *testing.T) {
 	if err := p.Do(func() error { return sendTo(loopback4, p.addr) }); err != nil {
 		t.Fatal(err)
 	}
-	deadline := time.Now().Add(netnstest.LongTimeout)
+	deadline := time.Now().Add(poll.Timeout)
 	for {
 		chain := netnstest.Run(t, nodeNetns(t, n, "node1"), "nft", "list", "chain", "ip", hostPortTableName(c.Name), "guard")
 		if strings.Contains(chain, "packets 1 ") && strings.Contains(chain, "drop") {

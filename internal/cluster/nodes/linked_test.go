@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // reaches reports whether a connection from one namespace to an address of another succeeds within 3 s.
@@ -35,7 +36,7 @@ func reaches(t *testing.T, from, to netns.NS, addr string) bool {
 // comesBack waits until is returns true. The kernel refuses connections at once for a while after it has failed to find
 // a neighbour.
 func comesBack(is func() bool) bool {
-	deadline := time.Now().Add(netnstest.LongTimeout)
+	deadline := time.Now().Add(poll.Timeout)
 	for !is() {
 		if time.Now().After(deadline) {
 			return false

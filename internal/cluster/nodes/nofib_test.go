@@ -10,6 +10,7 @@ import (
 
 	"minato/internal/sys/nfnl"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 func TestTheGuardsHoldWithoutFib(t *testing.T) {
@@ -56,7 +57,7 @@ func TestHostPortsFollowALocalRouteWithoutFib(t *testing.T) {
 	for events.takePending()&addressesChanged == 0 {
 		select {
 		case <-events.eventArrived:
-		case <-time.After(netnstest.LongTimeout):
+		case <-time.After(poll.Timeout):
 			t.Fatal("a local route does not count as an address")
 		}
 	}

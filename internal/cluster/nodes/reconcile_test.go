@@ -9,11 +9,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // keep runs Keep until the returned function is called.
@@ -28,15 +28,6 @@ func keep(t *testing.T, n *Network) (stop func()) {
 	stop = func() { cancel(); keeping.Wait() }
 	t.Cleanup(stop)
 	return stop
-}
-
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(netnstest.LongTimeout); !done(); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited in vain for %s", what)
-		}
-	}
 }
 
 func TestKeepRepairsTheWayOut(t *testing.T) {
@@ -61,7 +52,7 @@ func TestKeepRepairsTheWayOut(t *testing.T) {
 			netnstest.Run(t, w.Host, "sh", "-ec",
 				strings.NewReplacer("TABLE", TableName(c.Name), "LINK", HostLinkName(c.Name)).Replace(change))
 			s := netnstest.ServeTCP(t, w.Internet, "s", netnstest.RemoteAddr+":0")
-			await(t, "the way out", func() bool {
+			poll.Until(t, "the way out", func() bool {
 				a, err := netnstest.EchoWithShortTimeout(p.NS, "tcp", s.Addr.String())
 				return err == nil && a.Peer.String() == netnstest.HostAddr
 			})
@@ -161,14 +152,14 @@ func TestAChainThatIsNotOursIsNamedUntilItsCureIsRun(t *testing.T) {
 			keep(t, n)
 			netnstest.Run(t, w.Host, "nft", "add table inet mine; add chain inet mine wall { type filter hook "+hook+
 				" priority 0; policy drop; ct state established,related accept; iifname eth9 accept; }")
-			await(t, "a finding", func() bool { return len(n.HostProblems()) > 0 })
+			poll.Until(t, "a finding", func() bool { return len(n.HostProblems()) > 0 })
 			f := n.HostProblems()[0]
 			if !f.IsError || f.BlockedPaths&way == 0 || !strings.Contains(f.Text, "chain wall of the nftables table inet mine") {
 				t.Fatalf("got %+v", f)
 			}
 			_, cure, _ := strings.Cut(f.Text, "run: ")
 			netnstest.Run(t, w.Host, "sh", "-ec", cure)
-			await(t, "no finding", func() bool { return len(n.HostProblems()) == 0 })
+			poll.Until(t, "no finding", func() bool { return len(n.HostProblems()) == 0 })
 		})
 	}
 }

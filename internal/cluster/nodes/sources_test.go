@@ -11,6 +11,7 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // send sends a datagram from a source address, which the namespace may have taken without permission.
@@ -71,7 +72,7 @@ func expectForgeriesDropped(t *testing.T, forger, server netns.NS, own, to netip
 		// The honest datagram arrives after the forged one, so its arrival proves that the forged one was dropped.
 		send(t, forger, own, c.LocalAddr(), "honest")
 		b := make([]byte, 10)
-		c.SetReadDeadline(time.Now().Add(netnstest.LongTimeout))
+		c.SetReadDeadline(time.Now().Add(poll.Timeout))
 		if l, _, err := c.ReadFrom(b); err != nil || string(b[:l]) != "honest" {
 			t.Errorf("from %s: got %q, %v", source, b[:l], err)
 		}
@@ -105,7 +106,7 @@ func TestNeighbourDiscoveryWorksBetweenAPodAndItsNode(t *testing.T) {
 	taken := linkLocal(t, node, link)
 	netnstest.Run(t, p.NS, "sysctl", "net.ipv6.conf.eth0.accept_dad=1")
 	netnstest.Run(t, p.NS, "ip", "address", "add", taken+"/64", "dev", "eth0")
-	for deadline := time.Now().Add(netnstest.LongTimeout); !strings.Contains(netnstest.Run(t, p.NS, "ip", "-6", "address",
+	for deadline := time.Now().Add(poll.Timeout); !strings.Contains(netnstest.Run(t, p.NS, "ip", "-6", "address",
 		"show", "dev", "eth0"), "dadfailed"); {
 		if time.Now().After(deadline) {
 			t.Fatal("the node does not defend its address")

@@ -18,6 +18,7 @@ import (
 	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/testenv"
 )
 
@@ -81,7 +82,7 @@ func saved(t *testing.T, ns netns.NS, program string) string {
 // iptables-legacy.
 func await(t *testing.T, ns netns.NS, program, chain string, lines ...string) {
 	t.Helper()
-	for deadline := time.Now().Add(netnstest.LongTimeout); ; time.Sleep(50 * time.Millisecond) {
+	for deadline := time.Now().Add(poll.Timeout); ; time.Sleep(50 * time.Millisecond) {
 		got, err := netnstest.TryRun(ns, testenv.RequireBinary(t, program), "-w", "-S", chain)
 		if _, rules, _ := strings.Cut(got, "\n"); err == nil && strings.TrimSpace(rules) == strings.Join(lines, "\n") {
 			return

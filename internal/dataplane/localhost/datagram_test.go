@@ -11,7 +11,7 @@ import (
 
 	"minato/internal/dataplane/localhost"
 	"minato/internal/model"
-	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // server replies to each datagram with the address from which it came.
@@ -59,7 +59,7 @@ func (c client) ask(question string) (seenAs netip.AddrPort) {
 	if _, err := c.Write([]byte(question)); err != nil {
 		c.t.Fatal(err)
 	}
-	_ = c.SetReadDeadline(time.Now().Add(netnstest.LongTimeout))
+	_ = c.SetReadDeadline(time.Now().Add(poll.Timeout))
 	buf := make([]byte, 2048)
 	n, err := c.Read(buf)
 	if err != nil {
@@ -90,7 +90,7 @@ func TestDatagramsGoToTheNodesOwnAddressOfTheFamily(t *testing.T) {
 	w.must(func(e *model.Editor) { e.DeleteService(model.ServiceName{Namespace: "default", Name: "dns"}) })
 	c := w.client(here4)
 	_, _ = c.Write([]byte("gone"))
-	_ = c.SetReadDeadline(time.Now().Add(netnstest.LongTimeout))
+	_ = c.SetReadDeadline(time.Now().Add(poll.Timeout))
 	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("after the Service went: got %v, want connection refused", err)
 	}
@@ -173,7 +173,7 @@ func TestWhatIsRefusedDoesNotEndThePort(t *testing.T) {
 	w.server(addr4 + ":30080")
 	_ = c.SetReadDeadline(time.Time{})
 	buf := make([]byte, 100)
-	for deadline := time.Now().Add(netnstest.LongTimeout); ; {
+	for deadline := time.Now().Add(poll.Timeout); ; {
 		if _, err := c.Write([]byte("somebody")); err != nil {
 			t.Fatal(err)
 		}

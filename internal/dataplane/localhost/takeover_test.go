@@ -12,6 +12,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/handover"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // takeover replaces the server of a world by another one, as two processes would. It calls meanwhile in between.
@@ -30,7 +31,7 @@ func takeover(
 			t.Error(err)
 		}
 	}()
-	deadline := time.Now().Add(netnstest.LongTimeout)
+	deadline := time.Now().Add(poll.Timeout)
 	next, err := handover.Inherit(t.Context(), path)
 	for ; err != nil && time.Now().Before(deadline); next, err = handover.Inherit(t.Context(), path) {
 		time.Sleep(time.Millisecond)
@@ -94,7 +95,7 @@ func TestATakeoverCutsNoConnectionThatEnds(t *testing.T) {
 	takeover(t, w, sockets, nothing, func() {})
 	_, _ = io.WriteString(endpoint, "answer")
 	endpoint.Close()
-	_ = c.SetReadDeadline(time.Now().Add(netnstest.LongTimeout))
+	_ = c.SetReadDeadline(time.Now().Add(poll.Timeout))
 	if text, err := io.ReadAll(c); string(text) != "answer" || err != nil {
 		t.Errorf("read %q, %v", text, err)
 	}

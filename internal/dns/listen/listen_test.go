@@ -15,8 +15,8 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
-	"minato/test/kit/dnstest"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 var dnsAddr = netip.MustParseAddr("10.96.0.10")
@@ -140,7 +140,7 @@ func wantAnswers(t *testing.T, ns netns.NS, vip netip.Addr) {
 
 func wantAnswer(t *testing.T, ns netns.NS, network string, at netip.AddrPort) {
 	t.Helper()
-	dnstest.Await(t, fmt.Sprintf("an answer of %s over %s", at, network), func() bool {
+	poll.Until(t, fmt.Sprintf("an answer of %s over %s", at, network), func() bool {
 		conn, err := ns.DialContext(t.Context(), network, at.String())
 		if err != nil {
 			return false

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 func TestKeepRestoresRedirectsAndAddresses(t *testing.T) {
@@ -25,7 +26,7 @@ func TestKeepRestoresRedirectsAndAddresses(t *testing.T) {
 	for _, change := range []string{"nft flush ruleset; ip address del 10.96.0.10/32 dev lo",
 		"nft flush chain ip6 minato-dns output; ip address del fd00:10::a/128 dev lo"} {
 		netnstest.Run(t, ns, "sh", "-ec", change)
-		for deadline := time.Now().Add(netnstest.LongTimeout); ; time.Sleep(100 * time.Millisecond) {
+		for deadline := time.Now().Add(poll.Timeout); ; time.Sleep(100 * time.Millisecond) {
 			now := state()
 			if strings.Count(now, "dnat to") == 8 && strings.Contains(now, "0.10/32") && strings.Contains(now, "::a/128") {
 				break

@@ -10,6 +10,7 @@ import (
 	mdns "github.com/miekg/dns"
 
 	"minato/test/kit/dnstest"
+	"minato/test/kit/poll"
 )
 
 // logging starts a server, and returns a function that reads its log.
@@ -45,7 +46,7 @@ func TestARejectionNamesItsLimit(t *testing.T) {
 		}
 	}
 	const want = `limit="max_concurrent 1 in the forward for corp" client=127.0.0.1 name=b.corp.`
-	dnstest.Await(t, want, func() bool { return strings.Contains(log(), want) })
+	poll.Until(t, want, func() bool { return strings.Contains(log(), want) })
 }
 
 func TestLogWritesItsNamesAndClasses(t *testing.T) {

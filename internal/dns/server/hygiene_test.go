@@ -10,6 +10,7 @@ import (
 
 	"minato/internal/dns"
 	"minato/test/kit/dnstest"
+	"minato/test/kit/poll"
 )
 
 // respondTo gives b to a server without sockets and returns the reply, nil when there is none.
@@ -229,7 +230,7 @@ func TestOneClientCannotTakeAllConnections(t *testing.T) {
 	}
 	open[0].Close()
 	open = open[1:]
-	dnstest.Await(t, "a place to come free", func() bool {
+	poll.Until(t, "a place to come free", func() bool {
 		client := mdns.Client{Net: "tcp", Timeout: time.Second}
 		m, _, err := client.Exchange(web(), server)
 		return err == nil && len(m.Answer) == 1

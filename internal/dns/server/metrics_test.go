@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"minato/test/kit/dnstest"
+	"minato/test/kit/poll"
 )
 
 func TestMetricsHaveCoreDNSNames(t *testing.T) {
@@ -78,7 +79,7 @@ func TestDurationsAndSizesAreCounted(t *testing.T) {
 		"coredns_dns_request_duration_seconds": 4, "coredns_dns_request_size_bytes": 4, "coredns_dns_response_size_bytes": 4,
 		"coredns_proxy_request_duration_seconds": 2, "coredns_forward_request_duration_seconds": 2,
 	}
-	dnstest.Await(t, "all histograms to count every question", func() bool {
+	poll.Until(t, "all histograms to count every question", func() bool {
 		families, err := registry.Gather()
 		if err != nil {
 			t.Fatal(err)

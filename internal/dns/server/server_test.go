@@ -22,6 +22,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/handover"
 	"minato/test/kit/dnstest"
+	"minato/test/kit/poll"
 )
 
 // testZone is the zone of all tests here.
@@ -104,7 +105,7 @@ func startServer(t testing.TB, cfg Config) (*Server, string) {
 			t.Errorf("the server ended with %v", err)
 		}
 	})
-	dnstest.Await(t, "the server to be ready", func() bool { ok, _ := s.Ready(); return ok })
+	poll.Until(t, "the server to be ready", func() bool { ok, _ := s.Ready(); return ok })
 	return s, netip.AddrPortFrom(cfg.Addrs[0], s.cfg.Port).String()
 }
 
@@ -131,12 +132,12 @@ func TestAPortOfAnotherProgramIsTakenOnceItIsFree(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- s.Run(ctx) }()
-	dnstest.Await(t, "the server to say who has the port", func() bool {
+	poll.Until(t, "the server to say who has the port", func() bool {
 		_, reason := s.Ready()
 		return strings.Contains(reason, "another program has UDP "+at.String())
 	})
 	other.Close()
-	dnstest.Await(t, "the server to be ready", func() bool { ok, _ := s.Ready(); return ok })
+	poll.Until(t, "the server to be ready", func() bool { ok, _ := s.Ready(); return ok })
 	cancel()
 	if err := <-done; err != nil {
 		t.Errorf("the server ended with %v", err)
@@ -162,14 +163,14 @@ func TestASuccessorTakesOverWithoutALostQuestion(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended = make(chan error, 1)
 		go func() { ended <- s.Run(ctx) }()
-		dnstest.Await(t, "a server to be ready", func() bool { ok, _ := s.Ready(); return ok })
+		poll.Until(t, "a server to be ready", func() bool { ok, _ := s.Ready(); return ok })
 		return cancel, ended
 	}
 	stopFirst, firstEnded := run(predecessor)
 	served, release := context.WithCancel(t.Context())
 	defer release()
 	go predecessor.AwaitSuccessor(served, path, func() {}, func() {})
-	dnstest.Await(t, "the predecessor to offer its sockets", func() bool { _, err := os.Stat(path); return err == nil })
+	poll.Until(t, "the predecessor to offer its sockets", func() bool { _, err := os.Stat(path); return err == nil })
 
 	// Clients ask all the time; each question is sent once.
 	stop, failed, asked := make(chan struct{}), make(chan string, 4), atomic.Int64{}
@@ -205,7 +206,7 @@ func TestASuccessorTakesOverWithoutALostQuestion(t *testing.T) {
 	})
 	stopNext, nextEnded := run(next)
 	before := asked.Load()
-	dnstest.Await(t, "questions to both", func() bool { return asked.Load() > before+100 })
+	poll.Until(t, "questions to both", func() bool { return asked.Load() > before+100 })
 	if err := next.NotifyReady(); err != nil {
 		t.Error(err)
 	}
@@ -214,7 +215,7 @@ func TestASuccessorTakesOverWithoutALostQuestion(t *testing.T) {
 		t.Errorf("the predecessor ended with %v", err)
 	}
 	before = asked.Load()
-	dnstest.Await(t, "questions to the successor", func() bool { return asked.Load() > before+100 })
+	poll.Until(t, "questions to the successor", func() bool { return asked.Load() > before+100 })
 	close(stop)
 	wg.Wait()
 	stopNext()

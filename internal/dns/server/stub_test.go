@@ -10,6 +10,7 @@ import (
 
 	"minato/internal/dns/corefile"
 	"minato/test/kit/dnstest"
+	"minato/test/kit/poll"
 )
 
 // withCorefile starts a server. In the Corefile, "; " is a new line, and SELF is the server's address.
@@ -54,7 +55,7 @@ func TestLoopsAreLookedForInTheZoneOfTheForward(t *testing.T) {
 		s, at := withCorefile(t, strings.Replace(text, "STUB", stub.Addr.String(), 1))
 		back.Store(&at)
 		dnstest.Exchange(t, "udp", at, dnstest.Question("a.in.corp.", mdns.TypeA))
-		dnstest.Await(t, "the loop to be found", func() bool {
+		poll.Until(t, "the loop to be found", func() bool {
 			return !s.settings.Load().MatchRoute([]byte("\x02in\x04corp\x00")).Pool.HasUsableUpstream()
 		})
 	}

@@ -14,6 +14,7 @@ import (
 	"minato/internal/dns/directive"
 	"minato/internal/dns/forward"
 	"minato/test/kit/dnstest"
+	"minato/test/kit/poll"
 )
 
 // asking are the settings of a server that asks upstreams about all other names.
@@ -101,7 +102,7 @@ func TestAnUpstreamThatIsOurselvesIsFound(t *testing.T) {
 		return dnstest.Exchange(t, "udp", server, dnstest.Question(name, mdns.TypeA)).Rcode
 	}
 	ask("first.example.com.") // an upstream is probed when it is first used
-	dnstest.Await(t, "the loop to be found", func() bool {
+	poll.Until(t, "the loop to be found", func() bool {
 		return !s.settings.Load().MatchRoute([]byte{0}).Pool.HasUsableUpstream()
 	})
 	if rcode := ask("second.example.com."); rcode != mdns.RcodeServerFailure || relayed.Load() {
@@ -162,7 +163,7 @@ func TestMoreQuestionsThanMaxConcurrentAreRefused(t *testing.T) {
 	waiting := func(n int) func() bool {
 		return func() bool { return s.forwarder.PendingQueries() == n }
 	}
-	dnstest.Await(t, "both to wait", waiting(2))
+	poll.Until(t, "both to wait", waiting(2))
 	for range 3 {
 		if m := dnstest.Exchange(t, "udp", at, dnstest.Question("c.example.com.", mdns.TypeA)); m.Rcode != mdns.RcodeRefused {
 			t.Errorf("the third question got %s, want REFUSED", mdns.RcodeToString[m.Rcode])
@@ -170,7 +171,7 @@ func TestMoreQuestionsThanMaxConcurrentAreRefused(t *testing.T) {
 	}
 	dnstest.WantA(t, dnstest.Exchange(t, "udp", at, dnstest.Question("www.corp.example.", mdns.TypeA)), "192.0.2.2")
 	ask("A.example.com.")
-	dnstest.Await(t, "the equal question to wait too", waiting(3))
+	poll.Until(t, "the equal question to wait too", waiting(3))
 	close(release)
 	wg.Wait()
 	dnstest.WantA(t, dnstest.Exchange(t, "udp", at, dnstest.Question("c.example.com.", mdns.TypeA)), "192.0.2.1")

@@ -16,6 +16,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/wire"
+	"minato/test/kit/poll"
 )
 
 // pooled returns a Client for a backend of HTTP/2. Each new connection passes through wrap.
@@ -55,15 +56,11 @@ func post(ctx context.Context, c *Client) (res message.Response, err error) {
 // awaitPool waits until a condition holds under the pool's mutex.
 func awaitPool(t *testing.T, p *connPool, holds func() bool) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	poll.Until(t, "a state of the pool", func() bool {
 		p.mu.Lock()
-		ok := holds()
-		p.mu.Unlock()
-		if ok {
-			return
-		}
-	}
-	t.Fatal("the pool never gets there")
+		defer p.mu.Unlock()
+		return holds()
+	})
 }
 
 func TestAColdBurstLeavesFewConnections(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // udpWorld has the ports 53 and 54 of udp-services in a namespace of its own. It refuses the client 127.0.0.9.
@@ -37,7 +38,7 @@ func startUDP(t *testing.T, settings model.StreamSettings) *udpWorld {
 	}
 	w.Server = New(Config{Budget: connlimit.NewWithCapacity(1<<20, 1<<30, slog.Default()).Budget, Dial: dial,
 		Tunnels: new(tunnel.Set),
-		Netns:   w.ns, Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, ConnectTimeout: netnstest.LongTimeout,
+		Netns:   w.ns, Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, ConnectTimeout: poll.Timeout,
 		TargetPort: func(s *route.Stream) uint16 { return s.Port }, OnChange: func() {}, Log: slog.New(slog.DiscardHandler),
 		Admit: func(_ *model.ProxyConfig, peer netip.Addr, _ net.Conn) bool { return peer.String() != "127.0.0.9" }})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -100,7 +101,7 @@ func (w *udpWorld) ask(c net.Conn, text string) (answer, source string) {
 	if text != "" {
 		c.Write([]byte(text))
 	}
-	c.SetDeadline(time.Now().Add(netnstest.LongTimeout))
+	c.SetDeadline(time.Now().Add(poll.Timeout))
 	buf := make([]byte, maxDatagramSize)
 	n, err := c.Read(buf)
 	if err != nil {
@@ -180,7 +181,7 @@ func TestSilentSessionsEnd(t *testing.T) {
 	w.sessions.mu.Unlock()
 	long := time.Now().Add(-2 * time.Hour)
 	s.lastActiveAt.Store(&long)
-	for deadline := time.Now().Add(netnstest.LongTimeout); w.open() > 0; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(poll.Timeout); w.open() > 0; time.Sleep(time.Millisecond) {
 		if s.backend.SetReadDeadline(long); time.Now().After(deadline) { // as if the hour had passed
 			t.Fatal("the session stays")
 		}

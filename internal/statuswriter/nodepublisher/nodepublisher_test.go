@@ -18,7 +18,6 @@ import (
 	"testing"
 	"time"
 
-	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
@@ -30,6 +29,7 @@ import (
 	"minato/internal/source/nodelist"
 	"minato/internal/statuswriter"
 	"minato/test/kit/fakeapi"
+	"minato/test/kit/poll"
 )
 
 const (
@@ -145,18 +145,9 @@ func (c *cluster) publish(now time.Time) {
 	}
 }
 
-func (c *cluster) await(what string, condition func() bool) {
-	c.t.Helper()
-	for deadline := time.Now().Add(time.Minute); !condition(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			c.t.Fatal("timed out waiting until " + what)
-		}
-	}
-}
-
 func (c *cluster) awaitNodes(builder *source.Builder, want []*model.Node) {
 	c.t.Helper()
-	c.await("the nodes are as expected", func() (equal bool) {
+	poll.Until(c.t, "the nodes are as expected", func() (equal bool) {
 		builder.Update(func(b *source.Batch) { equal = reflect.DeepEqual(b.Nodes.Sorted(), want) })
 		return equal && builder.Current().Complete
 	})
@@ -175,8 +166,7 @@ func (c *cluster) startAgent(node string, api http.HandlerFunc) *agent {
 }
 
 func (c *cluster) startAgentWith(node string, api http.HandlerFunc, opts kube.WatchOptions) *agent {
-	lease := model.ObjectName{Namespace: "kube-system", Name: "minato"}
-	a := &agent{list: &kube.NodeList{Namespace: namespace, LocalNode: node, LeaderLease: lease}}
+	a := &agent{list: &kube.NodeList{Namespace: namespace, LocalNode: node}}
 	opts.NodeList = a.list
 	_, a.Builder = c.watch(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, "/nodes") && r.FormValue("fieldSelector") == "" {
@@ -213,7 +203,7 @@ func TestAnAgentGetsTheSameNodesAsFromAFullWatch(t *testing.T) {
 				c.publish(time.Now())
 				c.awaitNodes(a.Builder, c.converted())
 				isLarge := len(c.nodes) >= large
-				c.await("only a small cluster has a full watch", func() bool { return isLarge == (a.openFullRequests.Load() == 0) })
+				poll.Until(c.t, "only a small cluster has a full watch", func() bool { return isLarge == (a.openFullRequests.Load() == 0) })
 				if isLarge != wasLarge {
 					switches++
 				}
@@ -279,7 +269,7 @@ func TestWhileTheControllerIsAwayAgentsAgreeAndNoticeTheDeathOfItsNode(t *testin
 	c.publish(time.Now())
 	for _, a := range agents {
 		c.awaitNodes(a.Builder, c.converted())
-		c.await("the list is fresh", func() bool { return a.list.CheckFresh() == nil })
+		poll.Until(c.t, "the list is fresh", func() bool { return a.list.CheckFresh() == nil })
 	}
 
 	c.set(unknownNode(3))
@@ -297,7 +287,7 @@ func TestANodeThatJoinsWithoutTheControllerIsServedButNotReady(t *testing.T) {
 	c.set(readyNode(200))
 
 	a := c.startAgent("node200", c.api.ServeHTTP)
-	c.await("the agent has synced", func() bool { return a.Current().Complete })
+	poll.Until(c.t, "the agent has synced", func() bool { return a.Current().Complete })
 	if n := a.Current().NodeByName("node200"); n == nil || len(n.Addrs) != 1 || n.Ready {
 		t.Errorf("the agent's own node is %+v", n)
 	}
@@ -309,7 +299,7 @@ func TestAProxyThatComesToNeedAllNodesReadsTheList(t *testing.T) {
 
 	needed := make(chan struct{})
 	a := c.startAgentWith("node1", c.api.ServeHTTP, kube.WatchOptions{LocalNode: "node1", AllNodesNeeded: needed})
-	c.await("the agent knows only its Node", func() bool { return a.Current().NodeCount() == 1 })
+	poll.Until(c.t, "the agent knows only its Node", func() bool { return a.Current().NodeCount() == 1 })
 
 	close(needed)
 	c.awaitNodes(a.Builder, c.converted())
@@ -319,15 +309,7 @@ func TestAProxyThatComesToNeedAllNodesReadsTheList(t *testing.T) {
 }
 
 func TestAgentsWatchAllNodesOnlyIfNobodyWillMaintainTheList(t *testing.T) {
-	longAgo, successor := time.Now().Add(-time.Hour), kube.NewHolderIdentity("controller-2")
-	staleWithLeader := func(holder string, heldFor time.Duration) func(*cluster) {
-		return func(c *cluster) {
-			c.publish(longAgo)
-			c.api.Set(&coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "minato"},
-				Spec: coordinationv1.LeaseSpec{HolderIdentity: &holder, AcquireTime: &metav1.MicroTime{Time: longAgo},
-					RenewTime: &metav1.MicroTime{Time: longAgo.Add(heldFor)}}})
-		}
-	}
+	longAgo := time.Now().Add(-time.Hour)
 	deleteConfigMap := func(c *cluster, name string) {
 		c.api.Delete(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}})
 	}
@@ -337,13 +319,10 @@ func TestAgentsWatchAllNodesOnlyIfNobodyWillMaintainTheList(t *testing.T) {
 		forbidden bool
 		wantAll   bool
 	}{
-		"a dead controller":        {prepare: staleWithLeader(kube.NewHolderIdentity("controller-1"), time.Hour)},
-		"a released Lease":         {prepare: staleWithLeader("", time.Hour)},
-		"a controller that starts": {prepare: staleWithLeader(successor, time.Second)},
-		"a rolled back controller": {prepare: staleWithLeader(successor, time.Hour), wantAll: true},
-		"an older controller":      {prepare: func(*cluster) {}, wantAll: true},
-		"the RBAC of an old chart": {prepare: func(c *cluster) { c.publish(time.Now()) }, forbidden: true, wantAll: true},
-		"a chart without the list": {prepare: func(c *cluster) { deleteConfigMap(c, nodelist.HeaderName) }, wantAll: true},
+		"a dead controller":  {prepare: func(c *cluster) { c.publish(longAgo) }},
+		"an empty header":    {prepare: func(*cluster) {}, wantAll: true},
+		"a forbidden header": {prepare: func(c *cluster) { c.publish(time.Now()) }, forbidden: true, wantAll: true},
+		"a deleted header":   {prepare: func(c *cluster) { deleteConfigMap(c, nodelist.HeaderName) }, wantAll: true},
 		"a list in a future format": {wantAll: true, prepare: func(c *cluster) {
 			header := nodelist.EncodeHeader(nodelist.Header{Format: nodelist.Format + 1, RenewedAt: time.Now()})
 			header.Namespace = namespace

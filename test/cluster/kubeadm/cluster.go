@@ -45,6 +45,7 @@ func New(t testing.TB, images ...string) *Cluster {
 // NewWith starts a cluster and waits until its nodes are ready. The cluster ends with the test.
 func NewWith(t testing.TB, layout Layout, images ...string) *Cluster {
 	t.Helper()
+	testenv.RequireMake(t)
 	testenv.RequirePrivileges(t)
 	expectPackages(t)
 	layout.Version = cmp.Or(layout.Version, defaultVersion())

@@ -4,11 +4,12 @@ package kubeadm
 
 import (
 	"cmp"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"minato/test/kit/testenv"
 )
 
 // TestFiveCommands follows docs/start/install.md while clients use the Services and DNS. Before the way back, each
@@ -111,11 +112,7 @@ func (c *Cluster) losslessly(t *testing.T, name string, ways []way, change func(
 // minato runs the command line as an administrator does.
 func (c *Cluster) minato(t *testing.T, args ...string) {
 	t.Helper()
-	program := os.Getenv("MINATO_BIN")
-	if program == "" {
-		t.Fatal("MINATO_BIN must name the program minato; `make test-cluster` sets it")
-	}
-	c.asAdmin(t, program, args...)
+	c.asAdmin(t, testenv.Minato(t), args...)
 }
 
 func (c *Cluster) helm(t *testing.T, args ...string) {

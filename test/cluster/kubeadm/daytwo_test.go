@@ -13,7 +13,7 @@ import (
 )
 
 // TestDayTwo installs the chart, and runs the commands of docs/operate/status.md through the API server, the kubelets
-// and containerd. At the end, one node gets the agent of a release.
+// and containerd.
 func TestDayTwo(t *testing.T) {
 	layout := Default
 	layout.Nodes, layout.Compact, layout.Addons = layout.Nodes[:2], true, true
@@ -22,7 +22,7 @@ func TestDayTwo(t *testing.T) {
 	c.Kubectl(t, "apply", "--filename=testdata/web.yaml", "--filename=testdata/ingress.yaml",
 		"--filename=../../../deploy/crds.yaml")
 	admin := commands{c, t, "admin"}
-	admin.expect("status", 1, "minato is not installed in this cluster")
+	admin.expect("status -v", 1, "minato is not installed in this cluster")
 	c.installChart(t, "--wait")
 	c.Kubectl(t, "apply", "--filename="+c.edit(t, readFile(t, "testdata/pool.yaml"), "ADDRESS", exposed))
 	c.awaitPods(t, time.Time{})
@@ -30,24 +30,24 @@ func TestDayTwo(t *testing.T) {
 		"warn +pods .*health checks of a load balancer is in use")
 	c.minato(t, "migrate", "cluster", "--switch=proxy,dns")
 
-	admin.expect("status", 0, "agents on 2 nodes", "minato-agent-.* - .* ok$", "minato-controller-.* yes .* ok$",
+	admin.expect("status -v", 0, "agents on 2 nodes", "minato-agent-.* - .* ok$", "minato-controller-.* yes .* ok$",
 		"minato-dns-.* yes .* ok$", "minato-ingress-.* yes .* ok$", exposed+" +minato-system/minato-ingress +node")
 	c.Outside.Eventually(t, "curl", "-sf", "-m", "2", exposed)
 	announcer := c.announcerOf(t, exposed).Name
-	admin.expect("status", 0, exposed+" +minato-system/minato-ingress +"+announcer+"$")
+	admin.expect("status -v", 0, exposed+" +minato-system/minato-ingress +"+announcer+"$")
 	admin.expect("doctor", 0, "ok +heartbeats", "ok +kernel +.* on 2 nodes", "ok +kube-proxy", "ok +nodes")
 	admin.expect("diff", 0)
 	for view, want := range map[string]string{"services": "default/web", "frontends": clusterIP, "addresses": exposed,
 		"announcements": exposed + " +" + announcer, "routes": "default/web", "nftables": "10.96.0.80",
 		"connections": "minato-system/minato-ingress", "dns": "web.default.svc.cluster.local"} {
-		admin.expect("show "+view, 0, want)
+		admin.expect("show -v "+view, 0, want)
 	}
 	c.Nodes[1].Run(t, "curl", "-sf", "-m", "5", clusterIP)
-	admin.expect("flows svc/web", 0, "^node2 +tcp .* default/web "+clusterIP+" .* default/web-")
-	admin.expect("explain "+clusterIP+" --from node/node2", 0, "^counted +by the kernel of node2.*: 1 forwarded",
+	admin.expect("flows -v svc/web", 0, "^node2 +tcp .* default/web "+clusterIP+" .* default/web-")
+	admin.expect("explain -v "+clusterIP+" --from node/node2", 0, "^counted +by the kernel of node2.*: 1 forwarded",
 		"receives heartbeats from node")
-	admin.expect("explain http://"+exposed+"/ --from lan", 0, announcer+" announces", "^counted", "default/web-")
-	admin.expect("explain "+c.Nodes[1].Addr+nodePort+" --from lan", 0, "^counted +by the kernel of node2")
+	admin.expect("explain -v http://"+exposed+"/ --from lan", 0, announcer+" announces", "^counted", "default/web-")
+	admin.expect("explain -v "+c.Nodes[1].Addr+nodePort+" --from lan", 0, "^counted +by the kernel of node2")
 
 	t.Log("a watch leaves no process behind")
 	const processes = "pgrep -f '^/minato-agent --control'"
@@ -61,16 +61,18 @@ func TestDayTwo(t *testing.T) {
 	t.Log("an interface that no node has")
 	c.Kubectl(t, "patch", "l2advertisement", "default", "--namespace=metallb-system", "--type=merge",
 		`--patch={"spec":{"interfaces":["eth9"]}}`)
-	admin.expect("status", 1, exposed+" .* no node: .*only the interfaces eth9")
-	admin.expect("explain "+exposed+":80 --from lan", 4, "^verdict +dropped: .*only the interfaces eth9")
+	admin.expect("status -v", 1, exposed+" .* no node: .*only the interfaces eth9")
+	admin.expect("explain -v "+exposed+":80 --from lan", 4,
+		"^verdict +dropped.*\ncause +.*only the interfaces eth9")
 	c.Kubectl(t, "delete", "ipaddresspools,l2advertisements", "--namespace=metallb-system", "--all")
 
 	t.Log("an account with few rights")
 	user := commands{c, t, "minato-agent"} // not the agents' service account
-	user.expect("status", 1, "may not list pods in namespace minato-system and kube-system")
+	user.expect("status -v", 1, "may not list pods in namespace minato-system and kube-system")
 	c.Kubectl(t, "create", "clusterrolebinding", "user", "--clusterrole=view", "--user="+user.user)
-	user.expect("status", 0, "Ready, but not asked", "lacks the permission `create pods/exec` in namespace minato-system")
-	user.expect("explain web:80", 0, "lacks the permission `create pods/exec`")
+	user.expect("status -v", 0, "Ready, but not asked",
+		"lacks the permission `create pods/exec` in namespace minato-system")
+	user.expect("explain -v web:80", 0, "lacks the permission `create pods/exec`")
 	_, grants, _ := strings.Cut(readFile(t, "../../../docs/operate/status.md"),
 		"\n    kubectl -n minato-system create role ")
 	grants, _, _ = strings.Cut("kubectl -n minato-system create role "+grants, "\n\n")
@@ -78,22 +80,8 @@ func TestDayTwo(t *testing.T) {
 		c.Kubectl(t, strings.Fields(line)[1:]...)
 	}
 	c.Kubectl(t, "delete", "clusterrolebinding", "user")
-	user.expect("status", 0, "minato-controller-.* yes .* ok$", "not checked: namespace kube-system")
+	user.expect("status -v", 0, "minato-controller-.* yes .* ok$", "not checked: namespace kube-system")
 	user.expect("diff", 0)
-
-	t.Log("an agent of " + release)
-	image, _ := c.pushRelease(t, release)
-	const container = "/spec/template/spec/containers/0/"
-	c.Kubectl(t, "patch", "daemonset", "minato-agent", "--namespace=minato-system", "--type=json", `--patch=[
-		{"op": "replace", "path": "/spec/updateStrategy", "value": {"type": "OnDelete"}},
-		{"op": "replace", "path": "`+container+`image", "value": "`+image+`"},
-		{"op": "replace", "path": "`+container+`args", "value": ["--components=proxy", "--node-name=$(NODE_NAME)"]},
-		{"op": "remove", "path": "`+container+`startupProbe"}]`)
-	c.Kubectl(t, "delete", "pods", "--namespace=minato-system", "--selector=app.kubernetes.io/name=minato-agent",
-		"--field-selector=spec.nodeName=node2")
-	const old = "this release of minato is too old to be queried"
-	admin.expect("status", 0, "^node1 +minato-agent-.* ok$", `^node2 .*\(image `+release, "^not checked: .*"+old)
-	admin.expect("diff", 1, "not checked: node2: "+old)
 }
 
 // commands runs minato with the account of a user.

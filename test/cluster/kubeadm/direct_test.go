@@ -51,7 +51,7 @@ func TestDirectServerReturn(t *testing.T) {
 	})
 	s.ExpectShares(t)
 	admin := commands{c.Cluster, t, "admin"}
-	admin.expect("explain "+c.address+":80 --from lan", 0, "spreads the connections over node1 .* node2 .* node3")
+	admin.expect("explain -v "+c.address+":80 --from lan", 0, "spreads the connections over node1 .* node2 .* node3")
 	admin.expect("diff", 0)
 	s.CompareThroughput(t)
 	unplug := func(name string) { netnstest.Run(t, c.network.Host, "ip", "link", "set", named(name).port(0), "down") }

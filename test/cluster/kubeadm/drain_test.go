@@ -22,7 +22,7 @@ func newWithFlannel(t *testing.T, images ...string) operated {
 
 // installOldAgents replaces kube-proxy with the agents of the last release. upgrade replaces these with today's.
 func (c operated) installOldAgents(t *testing.T, flags ...string) (upgrade func()) {
-	image, _ := c.pushRelease(t, "9c6bd552")
+	image, _ := c.pushPrevious(t)
 	setImage := func(image string) {
 		c.Kubectl(t, "set", "image", "--namespace=minato-system", "daemonset/minato-agent", "agent="+image)
 		c.awaitRollouts(t)
@@ -93,8 +93,8 @@ func TestLongConnections(t *testing.T) {
 	c.isolateClients(t)
 	db.MoveLabel(t)
 	admin := commands{c.Cluster, t, "admin"}
-	admin.expect("explain db:5432 --from pod/clients -n plain", 0, "node1 still forwards 50 connections")
-	admin.expect("flows svc/drained/db", 0, "ended .* because of minato.io/drain-timeout")
+	admin.expect("explain -v db:5432 --from pod/clients -n plain", 0, "node1 still forwards 50 connections")
+	admin.expect("flows -v svc/drained/db", 0, "ended .* because of minato.io/drain-timeout")
 	c.Nodes[0].Run(t, "sysctl", "-qw", "net.netfilter.nf_conntrack_tcp_loose=0")
 	db.KillNode(t, func() { server.SwitchOff(t) })
 }

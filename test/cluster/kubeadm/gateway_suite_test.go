@@ -39,7 +39,7 @@ const (
 // TestGatewayConformance runs the Gateway API's conformance suite on both kinds of cluster.
 func TestGatewayConformance(t *testing.T) {
 	if *gatewayReport == "" {
-		t.Skip("start it with `make conformance-gateway`")
+		t.Skip("start it with `make conformance SUITE=gateway`")
 	}
 	bin := cacheDir(t)
 	goCommand(t, "test", "-C", gatewayModule, "-c", "-vet=off", "-o", bin+"gateway.test", gatewayAPI+"/conformance")

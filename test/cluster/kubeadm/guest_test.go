@@ -21,7 +21,7 @@ func TestKernelWithoutDup(t *testing.T) {
 		"ca.crt": c.certificate(), "kubeconfig": c.Kubeconfig("admin"), "containerd": c.Control.dir + "/etc/containerd"})
 	const pods = "10.244.1.0/24" // of the second Node
 	netnstest.AddVethPair(t, g.LAN, "cluster", "198.18.0.2/30", c.Control.NS, "guest", "198.18.0.1/30")
-	netnstest.Run(t, g.LAN, "sh", "-ec", "sysctl -qw net.ipv4.ip_forward=1; ip route add default via 198.18.0.1; "+
+	netnstest.Shell(t, g.LAN, "sysctl -qw net.ipv4.ip_forward=1; ip route add default via 198.18.0.1; "+
 		"ip route add "+pods+" via "+guest.Addr)
 	c.Control.Run(t, "sh", "-ec", "for to in "+pods+" "+guest.Addr+"; do ip route add $to via 198.18.0.2 src "+
 		c.Control.Addr+"; done")

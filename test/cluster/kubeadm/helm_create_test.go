@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -34,7 +34,7 @@ END`); r.Err != nil {
 	// The route has only the path /headers, for which nginx has no page. But its error page shows who answers.
 	expect := func(path string, fromPod bool) {
 		t.Helper()
-		world.Eventually(t, time.Minute, func() error {
+		poll.OK(t, func() error {
 			r := w.OnLAN("curl", "-sSi", "-m", "5", "-H", "Host: chart-example.local", "http://"+address+path)
 			if !strings.HasPrefix(r.Stdout, "HTTP/1.1 404") || strings.Contains(r.Stdout, "<center>nginx/") != fromPod {
 				return fmt.Errorf("%s: want 404, from the pod: %t; got %v\n%s", path, fromPod, r.Err, r.Output())

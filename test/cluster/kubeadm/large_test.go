@@ -17,38 +17,42 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+
+	"minato/test/kit/poll"
 )
 
 // TestLargeCluster runs the chart on five machines among 105 Nodes, so that agents use the node list and observers. It
-// starts from the last release without them, and rolls back to it.
+// starts from the last release, and rolls back to it.
 func TestLargeCluster(t *testing.T) {
-	const previous, namespace = "c9e19091", "--namespace=minato-system"
+	const namespace = "--namespace=minato-system"
 	layout := Default
 	layout.Nodes, layout.Addons = append(slices.Clone(layout.Nodes), Host{"node4", "172.30.0.14"}), true
 	c := newOperatedWith(t, layout)
 	admin := commands{c.Cluster, t, "admin"}
 
-	_, source := c.pushRelease(t, previous)
+	_, source := c.pushPrevious(t)
 	c.helm(t, append([]string{"install", "--set=controller.createPoolCRDs=true"},
-		c.release(source+"/deploy/chart", previous)...)...)
+		c.release(source+"/deploy/chart", previousTag)...)...)
 	c.minato(t, "migrate", "cluster", "--switch=proxy,dns")
 	c.expose(t)
+
+	watchesWithNodeList := c.watchesOfAllNodes(t) - len(c.members())
 	c.addNodesWithoutMachines(t, 100)
+	c.awaitWatchesOfAllNodes(t, watchesWithNodeList)
 
 	upgrade := func(flags ...string) {
 		c.helm(t, append([]string{"upgrade"}, c.today(flags...)...)...)
 		c.awaitRollouts(t)
 	}
-	watchesBefore := c.watchesOfAllNodes(t)
 	c.underTraffic(t, "upgrade", true, func() { upgrade() })
-	c.awaitWatchesOfAllNodes(t, watchesBefore-len(c.members()))
+	c.awaitWatchesOfAllNodes(t, watchesWithNodeList)
 	c.expectOnlyTheControllerWritesTheNodeList(t)
 
 	c.underTraffic(t, "roll back", true, func() {
 		c.helm(t, "rollback", "minato", "1", namespace)
 		c.awaitRollouts(t)
 	})
-	c.awaitWatchesOfAllNodes(t, watchesBefore)
+	c.awaitWatchesOfAllNodes(t, watchesWithNodeList)
 
 	c.underTraffic(t, "upgrade again", true, func() { upgrade() })
 
@@ -61,11 +65,11 @@ func TestLargeCluster(t *testing.T) {
 	t.Log("a firewall blocks the heartbeats of a node")
 	blocked := c.Nodes[slices.IndexFunc(c.Nodes, func(n *Machine) bool { return n != announcer })]
 	blocked.Run(t, "nft", "table ip cut { chain c { type filter hook output priority 0; udp dport 10262 drop; }; }")
-	admin.expect("status", unhealthy, "no heartbeats from "+blocked.Name+" reach most of its observers")
+	admin.expect("status -v", unhealthy, "no heartbeats from "+blocked.Name+" reach most of its observers")
 	time.Sleep(time.Minute) // observers give up on a Ready node after 90 s
-	admin.expect("status", unhealthy, "failover waits for Kubernetes, because .*: "+blocked.Name+"$")
+	admin.expect("status -v", unhealthy, "failover waits for Kubernetes, because .*: "+blocked.Name+"$")
 	blocked.Run(t, "nft", "delete table ip cut")
-	c.Outside.Eventually(t, "sh", "-c", "! "+strings.Join(admin.line("status"), " ")+" | grep -E 'failover|observers'")
+	c.Outside.Eventually(t, "sh", "-c", "! "+strings.Join(admin.line("status -v"), " ")+" | grep -E 'failover|observers'")
 
 	logs, _ := filepath.Glob(filepath.Join(c.dir, "*", "log", "pods", "minato-system_minato-*", "*", "*.log"))
 	if len(logs) < len(c.members()) {
@@ -78,8 +82,8 @@ func TestLargeCluster(t *testing.T) {
 	}
 	c.expectFailover(t, failover{victim: announcer, addresses: []string{c.address + ":80"}, limit: 5 * time.Second,
 		udpGrace: 10 * time.Second, watched: 30 * time.Second})
-	admin.expect("explain web:80", 0, "no heartbeats from "+announcer.Name+" reach most of their observers")
-	c.awaitWatchesOfAllNodes(t, watchesBefore-len(c.members()))
+	admin.expect("explain -v web:80", 0, "no heartbeats from "+announcer.Name+" reach most of their observers")
+	c.awaitWatchesOfAllNodes(t, watchesWithNodeList)
 }
 
 // addNodesWithoutMachines creates Nodes that run no pods, and reports their status until the test ends.
@@ -134,11 +138,12 @@ func (c *Cluster) watchesOfAllNodes(t *testing.T) int {
 // awaitWatchesOfAllNodes waits until the API server has that many watches of all Nodes.
 func (c *Cluster) awaitWatchesOfAllNodes(t *testing.T, want int) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); c.watchesOfAllNodes(t) != want; time.Sleep(time.Second) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%d watches of all Nodes, want %d", c.watchesOfAllNodes(t), want)
+	poll.OK(t, func() error {
+		if got := c.watchesOfAllNodes(t); got != want {
+			return fmt.Errorf("%d watches of all Nodes, want %d", got, want)
 		}
-	}
+		return nil
+	})
 }
 
 func (c *Cluster) expectOnlyTheControllerWritesTheNodeList(t *testing.T) {

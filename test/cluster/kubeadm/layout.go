@@ -86,7 +86,7 @@ nft add rule ip router nat oifname %s masquerade
 	if c.layout.DualStack {
 		script += "ip address add " + within(lan6, 0, 1) + "/64 dev lan0"
 	}
-	netnstest.Run(t, c.network.Host, "sh", "-ec", script)
+	netnstest.Shell(t, c.network.Host, script)
 }
 
 // plugIn connects a machine to both networks.

@@ -19,6 +19,7 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // Machine is a computer of its own for the programs on it. It has its own network, host name, processes and mounts, and
@@ -185,15 +186,12 @@ func (m *Machine) Run(t testing.TB, argv ...string) string {
 // Eventually is like Run, but repeats a program that fails, for up to three minutes.
 func (m *Machine) Eventually(t testing.TB, argv ...string) string {
 	t.Helper()
-	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
-		out, err := m.Try(argv...)
-		if err == nil {
-			return out
-		}
-		if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-	}
+	var out string
+	poll.OKWithin(t, 3*time.Minute, func() (err error) {
+		out, err = m.Try(argv...)
+		return err
+	})
+	return out
 }
 
 // Start starts a program on the machine. The program ends with the machine, or when stop is called, which sends SIGTERM

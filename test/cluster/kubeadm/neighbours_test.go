@@ -17,8 +17,7 @@ func TestControlPlanes(t *testing.T) {
 	layout := Default
 	layout.Compact, layout.Addons, layout.Flannel, layout.Endpoint = true, true, true, within(layout.LAN, 0, 200)
 	c := NewWith(t, layout, "nginx:1.12")
-	const old = "cd7b7bf5"
-	_, source := c.pushRelease(t, old)
+	_, source := c.pushPrevious(t)
 	c.pushAgent(t)
 	doomed := c.Nodes[2]
 	c.Kubectl(t, "cordon", doomed.Name)
@@ -31,8 +30,8 @@ func TestControlPlanes(t *testing.T) {
 			c.Kubectl(t, "rollout", "status", "--namespace="+namespace, "daemonset,deployment", "--timeout=5m")
 		}
 	}
-	c.losslessly(t, "install "+old+", switch and update", c.ways(t, "web", clusterIP, nodePort), func() {
-		helm(filepath.Join(source, "deploy/chart"), old)
+	c.losslessly(t, "install the last release, switch and update", c.ways(t, "web", clusterIP, nodePort), func() {
+		helm(filepath.Join(source, "deploy/chart"), previousTag)
 		c.minato(t, "migrate", "cluster", "--switch=proxy,dns")
 		helm(chart(), agentTag())
 	})

@@ -145,7 +145,7 @@ func (p *policyCluster) compare(t *testing.T, queries []explain.Query, counts ma
 		outcome := outcomeOf(r, answered[i])
 		if counts[outcome]++; !strings.HasPrefix(outcome, "equal") {
 			var text strings.Builder
-			_ = printer.WriteResult(&text, r, layout.Layout{}) // a Builder does not fail
+			_ = printer.WriteResult(&text, r, layout.Layout{Verbose: true}) // a Builder does not fail
 			t.Logf("%s: %+v was answered by %v\n%s", outcome, queries[i], answered[i], &text)
 		}
 		if outcome == unannounced {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -55,7 +56,7 @@ type terminal func(line string) (output string, err error)
 // await repeats a line until it succeeds with an output that begins with want.
 func (run terminal) await(t *testing.T, line, want string) (output string) {
 	t.Helper()
-	world.Eventually(t, 90*time.Second, func() (err error) {
+	poll.OKWithin(t, 90*time.Second, func() (err error) {
 		if output, err = run(line); err != nil || !strings.HasPrefix(output, want) {
 			return fmt.Errorf("%s: got %q, want %q: %v", line, output, want, err)
 		}

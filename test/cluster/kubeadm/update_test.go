@@ -4,18 +4,17 @@ package kubeadm
 
 import (
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
+
+	"minato/test/kit/previous"
 )
 
-// release is the commit from which TestUpdate starts.
-const release = "8b0c187"
-
-// TestUpdate takes a cluster with the agents of a release through the commands of docs/start/without-helm.md: to
-// today's plain manifests, to the workloads of the chart, and back to kube-proxy and CoreDNS.
+// TestUpdate takes a cluster with the agents of the last release through the commands of
+// docs/start/without-helm.md: to today's plain manifests, to the workloads of the chart, and back to kube-proxy
+// and CoreDNS.
 func TestUpdate(t *testing.T) {
 	layout := Default
 	layout.Nodes, layout.Compact, layout.Addons = layout.Nodes[:2], true, true
@@ -67,25 +66,22 @@ func TestUpdate(t *testing.T) {
 	c.expectNoTables(t)
 }
 
-// pushRelease builds the image of a release from its source.
-func (c *Cluster) pushRelease(t *testing.T, release string) (image, source string) {
+// previousTag is the tag of the last release's image.
+const previousTag = "previous"
+
+// pushPrevious builds the image of the last release, and also returns the directory with its source.
+func (c *Cluster) pushPrevious(t *testing.T) (image, source string) {
 	t.Helper()
-	source = filepath.Join(cacheDir(t), release) // always the same, so that Go's cache helps
-	const script = `mkdir -p "$1" && git -C ../../.. archive "$2" | tar -x -C "$1"`
-	if out, err := exec.Command("sh", "-c", script, "sh", source, release).CombinedOutput(); err != nil {
-		t.Fatalf("unpack %s: %v\n%s", release, err, out)
-	}
-	goCommand(t, "build", "-C", source, "-ldflags=-s -w", "./cmd/minato-agent")
-	image = c.agentImage() + ":" + release
+	image = c.agentImage() + ":" + previousTag
 	c.Outside.Run(t, c.bin+"image", "-push", image, filepath.Join(c.dir, "release.tar"),
-		runtime.GOARCH+"="+filepath.Join(source, "minato-agent"))
-	return image, source
+		runtime.GOARCH+"="+previous.Agent(t))
+	return image, previous.Source(t)
 }
 
-// installRelease installs the agent of the release, with the manifests of that time.
+// installRelease installs the agent of the last release, with its plain manifests.
 func (c *Cluster) installRelease(t *testing.T) {
 	t.Helper()
-	image, source := c.pushRelease(t, release)
+	image, source := c.pushPrevious(t)
 	c.Kubectl(t, "create", "secret", "generic", "--namespace=kube-system", "minato-heartbeat",
 		"--from-literal=key="+strings.Repeat("k", 32))
 	c.Kubectl(t, "apply", "--filename="+c.edit(t, c.Kubectl(t, "kustomize", filepath.Join(source, "deploy")),

@@ -116,9 +116,9 @@ func (c operated) tools() map[string]tool {
 		"template": {"", rendered("apply"), rendered("apply", "apply --server-side --field-manager=other", "replace"),
 			rendered("delete")},
 		"update": {"helm", func(t *testing.T) {
-			_, source := c.pushRelease(t, "367e34e2")
+			_, source := c.pushPrevious(t)
 			c.Kubectl(t, "apply", "--filename="+source+"/deploy/crds.yaml")
-			helm("helm", "install", c.release(source+"/deploy/chart", "367e34e2")...)(t)
+			helm("helm", "install", c.release(source+"/deploy/chart", previousTag)...)(t)
 		}, helm("helm", "upgrade", "minato", chart(), namespace, "--reuse-values", "--set=image.tag="+agentTag()),
 			helm("helm", "uninstall", "minato", namespace)},
 	}

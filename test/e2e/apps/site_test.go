@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/recipe"
 	"minato/test/kit/testenv"
 	"minato/test/kit/world"
@@ -32,7 +32,8 @@ type site struct {
 }
 
 func start(t *testing.T) *site {
-	testenv.SkipUnlessSelected(t, "test-apps")
+	testenv.SkipIfShort(t)
+	testenv.RequireMake(t)
 	s := &site{World: world.Start(t, world.Config{Up: []string{"--nodes=1", "--take-over-class=nginx"}}), root: debian(t),
 		shared: world.Certificate(t, "*.minato.test", "*.nginx.test", "*.gateway.test")}
 	s.Must(t, "sh", "-c", `cd "$0" && head -c 20M /dev/urandom >large`, s.shared)
@@ -91,7 +92,7 @@ func (s *site) serve(t *testing.T, name, script string) {
 ---
 {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, endpoints: [{addresses: [%s]}],
  ports: [{port: %d}], metadata: {name: %[1]s, labels: {kubernetes.io/service-name: %[1]s}}}`, name, host, port))
-	world.Eventually(t, time.Minute, func() error { return s.Shell("/", fmt.Sprint(": </dev/tcp/", host, "/", port)).Err })
+	poll.OK(t, func() error { return s.Shell("/", fmt.Sprint(": </dev/tcp/", host, "/", port)).Err })
 }
 
 func route(kind, name, hosts string) string {
@@ -121,7 +122,7 @@ func (s *site) run(t *testing.T, name, front, task string) {
 		object, field = "gateway/edge", "jsonpath={.status.addresses[0].value}"
 	}
 	s.Kubectl(t, "wait", "--for="+field, object)
-	world.Eventually(t, time.Minute, func() error { return s.Verb("status").Err })
+	poll.OK(t, func() error { return s.Verb("status").Err })
 	s.Must(t, s.inDebian("echo $ADDRESS $HOST >hosts\n"+task, "FRONT="+front, "HOST="+name+"."+front+".test",
 		"ADDRESS="+s.Kubectl(t, "get", object, "-o", field))...)
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/readme"
 	"minato/test/kit/recipe"
 	"minato/test/kit/world"
@@ -42,7 +43,7 @@ var namespaces = []string{"shop", "blog"}
 func pages(t *testing.T, c *container) (all string) {
 	t.Helper()
 	for _, namespace := range namespaces {
-		world.Eventually(t, patience, func() error {
+		poll.OKWithin(t, patience, func() error {
 			page, err := netnstest.TryRun(c.host, "curl", "-fsS", "--noproxy", "*", "--max-time", "10",
 				"-H", "Host: "+namespace+".localhost", c.addr)
 			if err == nil {

@@ -1,10 +1,11 @@
 //go:build linux
 
-// Package container_test runs the image of `minato up` with runc, as Docker would. MINATO_CONTAINER names its file.
+// Package container_test runs the image of `minato up` with runc, as Docker would.
 // test/vm/release runs it with Docker and Podman themselves.
 package container_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -29,8 +31,8 @@ import (
 	"minato/internal/sys/netns"
 	"minato/internal/sys/portforward"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/testenv"
-	"minato/test/kit/world"
 )
 
 // patience only ends what would never end.
@@ -45,9 +47,11 @@ type engine struct {
 }
 
 func newEngine(t testing.TB) *engine {
-	image, err := tarball.ImageFromPath(testenv.RequireEnv(t, "MINATO_CONTAINER", "test-container"), nil)
+	testenv.RequireMake(t)
+	dir := cmp.Or(os.Getenv("MINATO_RELEASE"), "../../../bin")
+	image, err := tarball.ImageFromPath(filepath.Join(dir, "minato-image-linux-"+runtime.GOARCH+".tar"), nil)
 	if err != nil {
-		t.Fatalf("MINATO_CONTAINER does not name the image: %v", err)
+		t.Fatalf("read the image that `make container` writes: %v", err)
 	}
 	return &engine{image: image, host: netnstest.NewNamespace(t, "host"), volume: t.TempDir()}
 }
@@ -240,5 +244,5 @@ func (c *container) run(t testing.TB, file, script, want string) {
 
 func (c *container) await(t testing.TB, script, want string) {
 	t.Helper()
-	world.Eventually(t, patience, func() error { return c.try(nil, script, want) })
+	poll.OKWithin(t, patience, func() error { return c.try(nil, script, want) })
 }

@@ -11,17 +11,15 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/previous"
 )
 
-// `make test-upgrade` sets MINATO_PREVIOUS. The earlier releases had no image, so their program runs below a shell.
+// The earlier releases had no image, so their program runs below a shell.
 func TestTheImageOpensTheStateOfThePreviousRelease(t *testing.T) {
-	previous := os.Getenv("MINATO_PREVIOUS")
-	if previous == "" {
-		t.Skip("needs MINATO_PREVIOUS, the program of the previous release")
-	}
+	earlier := previous.Minato(t)
 	e := newEngine(t)
 	c := e.create(t)
-	netnstest.Run(t, netns.NS{}, "install", previous, filepath.Join(c.dir, "root/usr/bin/minato"))
+	netnstest.Run(t, netns.NS{}, "install", earlier, filepath.Join(c.dir, "root/usr/bin/minato"))
 	c.spec.Process.Args = []string{"sh", "-c", "minato up --detach --nodes 2 && sleep 3600"}
 	c.up(t)
 	// The first release has no persistent volumes, and pulls loaded images from its own store.

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -35,7 +35,7 @@ const onlyAPIReachesDB = `---
 func browse(t *testing.T, w *world.World, flags ...string) (p page, url string) {
 	t.Helper()
 	d := w.Daemon(t, "/", append([]string{w.Minato, "dashboard", "--url"}, flags...)...)
-	world.Eventually(t, time.Minute, func() error {
+	poll.OK(t, func() error {
 		if !strings.HasSuffix(d.Output(), "/\n") {
 			return fmt.Errorf("no address: %q", d.Output())
 		}

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -46,8 +46,8 @@ func TestAGatewayIsExplainedAndShown(t *testing.T) {
 			{"gateway/edge=http://stray.example.com --from lan", 3, "HTTPRoute default/stray: no listener fits"},
 			{"--all", 3, "1 Gateway and 2 routes in namespace default: 1 broken, 0 warnings"},
 		} {
-			world.Eventually(t, time.Minute, func() error {
-				r := w.OnLAN(slices.Concat([]string{w.Minato, "explain"}, strings.Fields(c.args), target)...)
+			poll.OK(t, func() error {
+				r := w.OnLAN(slices.Concat([]string{w.Minato, "explain", "-v"}, strings.Fields(c.args), target)...)
 				probed := strings.Contains(r.Stdout, "http GET ") && !strings.Contains(r.Stdout, "differs")
 				if r.Code() != c.code || !strings.Contains(r.Stdout, c.want) || probed != strings.HasSuffix(c.args, "probe") {
 					return fmt.Errorf("%s %s: exit code %d\n%s", c.args, target, r.Code(), r.Output())

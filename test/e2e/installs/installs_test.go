@@ -1,7 +1,7 @@
 //go:build linux
 
 // Package installs has only a test. It installs systems that many clusters have on `minato up`, with their own
-// manifests and their own programs, built from source. go.mod chooses the versions. See `make test-installs`.
+// manifests and their own programs, built from source. go.mod chooses the versions.
 package installs
 
 import (
@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -93,6 +95,7 @@ END`, name, addresses)
 }
 
 func TestSystemsWorkAsInOtherClusters(t *testing.T) {
+	testenv.RequireMake(t)
 	programs := t.TempDir()
 	command(t, "go", "build", "-o", programs, "tool")
 	w := world.Start(t, world.Config{Images: []string{"nginx"}, IPv4: "MetalLB's pool has addresses of IPv4"})
@@ -112,7 +115,7 @@ func TestSystemsWorkAsInOtherClusters(t *testing.T) {
 			}
 			for _, s := range s.steps {
 				line := texts.Replace(s.line)
-				world.Eventually(t, stepTime, func() error {
+				poll.OKWithin(t, stepTime, func() error {
 					if r := w.Shell("/", line); r.Err != nil || !strings.Contains(r.Output(), s.want) {
 						return fmt.Errorf("%s: %v\n%s", line, r.Err, r.Output())
 					}

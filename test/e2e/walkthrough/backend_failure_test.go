@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -19,7 +20,7 @@ func TestTheCauseOfError502IsVisible(t *testing.T) {
 		"ingress/nas":   {"ingress/nas", "{.status.loadBalancer.ingress[0].ip}"},
 		"httproute/nas": {"gateway/edge", "{.status.addresses[0].value}"},
 	} {
-		world.Eventually(t, netTime, func() error {
+		poll.OKWithin(t, netTime, func() error {
 			at := w.Kubectl(t, "get", front.object, "-o", "jsonpath="+front.address)
 			page := w.OnLAN("curl", "-sS", "-m", "5", "-H", "Host: nas.test", "http://"+at).Output()
 			if got := w.Kubectl(t, "describe", route); !strings.Contains(got, "BackendFailed") {
@@ -27,12 +28,12 @@ func TestTheCauseOfError502IsVisible(t *testing.T) {
 			}
 			return nil
 		})
-		wantText(t, w.Verb("explain", route).Output(),
+		wantText(t, w.Verb("explain", "-v", route).Output(),
 			"Service default/nas failed, because the port of the backend is closed")
 	}
 	w.Kubectl(t, "patch", "endpointslice/nas", "-p", `{"ports": [{"port": 10}]}`)
-	world.Eventually(t, netTime, func() error {
-		if got := w.Verb("explain", "ingress/nas").Output(); !strings.Contains(got, ":10") ||
+	poll.OKWithin(t, netTime, func() error {
+		if got := w.Verb("explain", "-v", "ingress/nas").Output(); !strings.Contains(got, ":10") ||
 			strings.Contains(got, "is closed") {
 			return fmt.Errorf("explain still blames the former backend:\n%s", got)
 		}

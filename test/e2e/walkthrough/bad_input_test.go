@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -93,7 +94,7 @@ var badInputs = []badInput{
 			"apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: bare}\nspec:\n  tls: [{hosts: [bare.example.com], secretName: opaque}]\n" +
 			"  rules: [{host: bare.example.com, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: control, port: {number: 80}}}}]}}]\n",
 		also: func(t *testing.T, w *world.World) { // the site works, with a certificate that nobody trusts
-			world.Eventually(t, podTime, func() error {
+			poll.OKWithin(t, podTime, func() error {
 				r := w.OnLAN("curl", "-sSk", "-m", "3", "--connect-to", "::172.30.0.11:", "https://bare.example.com/")
 				if !strings.Contains(r.Stdout, "the internet greets") {
 					return fmt.Errorf("%v: %s", r.Err, r.Output())
@@ -116,7 +117,7 @@ func TestBadInputIsToldAndDisturbsNobody(t *testing.T) {
 	}
 	controlled := func(t *testing.T) {
 		t.Helper()
-		world.Eventually(t, podTime, func() error {
+		poll.OKWithin(t, podTime, func() error {
 			addr := w.Kubectl(t, "get", "service", "control", "-o", "jsonpath={.status.loadBalancer.ingress[0].ip}")
 			for _, at := range []string{addr, "172.30.0.11:30080", "172.30.0.13:30080"} {
 				if r := w.OnLAN("curl", "-sS", "-m", "3", "-o", "/dev/null", "-w", "%{http_code}",
@@ -154,7 +155,7 @@ func TestBadInputIsToldAndDisturbsNobody(t *testing.T) {
 // wantEvent waits for a warning about an object with all these words.
 func wantEvent(t *testing.T, w *world.World, object string, words []string) {
 	t.Helper()
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		out := w.Kubectl(t, "get", "events", "-A", "--field-selector", "type=Warning", "-o",
 			`jsonpath={range .items[*]}{.involvedObject.kind}/{.involvedObject.name} {.reason} {.message}{"\n"}{end}`)
 	events:

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/router"
 	"minato/test/kit/world"
 )
@@ -56,7 +57,7 @@ func TestARouterLearnsAddressesFromAllNodes(t *testing.T) {
 			routes = append(routes, "192.0.2.80/32 via "+world.Default().Node(i)+" IGP path=[64500] pref=100 64500:1")
 		}
 		bird.AwaitRoutes(routes...)
-		world.Eventually(t, podTime, func() error {
+		poll.OKWithin(t, podTime, func() error {
 			r := w.OnLAN("curl", "-sS", "-m", "3", "-o", "/dev/null", "-w", "%{http_code}", "http://192.0.2.80")
 			if r.Stdout != "200" {
 				return fmt.Errorf("%v %s", r.Err, r.Output())
@@ -70,14 +71,14 @@ func TestARouterLearnsAddressesFromAllNodes(t *testing.T) {
 	}
 	awaitRoutesOf(1, 2, 3)
 	for command, want := range map[string][]string{
-		"minato status":                                    {"wrong", "172.30.0.1:1790: connection refused"},
+		"minato status -v":                                 {"wrong", "172.30.0.1:1790: connection refused"},
 		"minato show announcements":                        {"192.0.2.80", "node3", "top", "connection refused"},
-		"minato explain 192.0.2.80:80 --from lan":          {"node1", "node2", "node3", "top"},
+		"minato explain -v 192.0.2.80:80 --from lan":       {"node1", "node2", "node3", "top"},
 		"kubectl -n metallb-system get servicebgpstatuses": {"node1", "node2", "node3", "control"},
 		"kubectl -n metallb-system get events":             {"BGPSessionUp", "BGPSessionDown", "connection refused"},
 	} {
 		var got string
-		world.Eventually(t, podTime, func() error {
+		poll.OKWithin(t, podTime, func() error {
 			got = w.Shell("/", command).Output()
 			for _, text := range want {
 				if !strings.Contains(got, text) {

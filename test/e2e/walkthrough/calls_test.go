@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -50,7 +51,7 @@ func TestAllFindsTheSettingWhoseCallFails(t *testing.T) {
 	}
 	// The server has no page, so its error 404 is the sign of a delivered connection.
 	for setting, sign := range map[string]string{"WIKI_ADDR": "404", "SHORT_ADDR": "bad address"} {
-		world.Eventually(t, podTime, func() error {
+		poll.OKWithin(t, podTime, func() error {
 			r := w.Shell("/", "kubectl -n shop exec deploy/cart -- sh -c 'wget -qO- http://$"+setting+"'")
 			if !strings.Contains(r.Output(), sign) {
 				return fmt.Errorf("%s: %s", setting, r.Output())

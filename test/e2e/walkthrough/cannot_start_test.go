@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -34,7 +35,7 @@ func TestStatusFailsWhileNoPodCanStart(t *testing.T) {
 		`{"spec":{"securityContext":{"sysctls":[{"name":"net.ipv4.ip_local_port_range","value":"wrong"}]}}}`)
 	awaitStatus(t, w, 1, "cni.sock")
 	restore()
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if events := w.Kubectl(t, "get", "events"); !strings.Contains(events, "ip_local_port_range") {
 			return fmt.Errorf("the pod has not failed at its sysctl:\n%s", events)
 		}

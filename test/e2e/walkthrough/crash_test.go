@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"minato/test/kit/load"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -24,7 +25,7 @@ func TestNamesAreAnsweredAfterACrashBeforeThereIsAnAPI(t *testing.T) {
 		"www.example.com.": world.Default().Far,
 	}}
 	for name := range q.Names {
-		world.Eventually(t, netTime, func() error { return q.Ask(name) })
+		poll.OKWithin(t, netTime, func() error { return q.Ask(name) })
 	}
 	w.AwaitNamesOnDisk(t, "web", "node1", "node2")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -45,7 +46,7 @@ func TestNamesAreAnsweredAfterACrashBeforeThereIsAnAPI(t *testing.T) {
 	if r := w.Verb("up", "--detach"); r.Err != nil {
 		t.Fatalf("%v\n%s", r.Err, r.Output())
 	}
-	world.Eventually(t, netTime, func() error { return q.Ask("web.default.svc.cluster.local.") })
+	poll.OKWithin(t, netTime, func() error { return q.Ask("web.default.svc.cluster.local.") })
 	var api time.Duration
 	select {
 	case api = <-apiReady:

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -115,7 +117,7 @@ spec: {type: LoadBalancer, ports: [{port: 80}]}
 `
 
 func TestDashboardFitsWindowsOfAllWidths(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{})
 	b := w.Browse(t, dashboard(t, w), "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
@@ -158,7 +160,7 @@ const brokenWords = `(() => {
 func dashboard(t *testing.T, w *world.World) (url string) {
 	t.Helper()
 	d := w.Daemon(t, "/", w.Minato, "dashboard", "--url", "--name", w.Name, "--state-dir", w.StateDir)
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if out := d.Output(); strings.HasSuffix(out, "/\n") {
 			url = strings.TrimSpace(out)
 			return nil

@@ -55,24 +55,24 @@ func TestDirectServerReturnIsOfferedAndShown(t *testing.T) {
 		awaitMatches(t, w, "kubectl get "+c.object+" -o jsonpath="+c.ip, 1, `^[0-9a-f.:]+$`)
 		addr = w.Kubectl(t, strings.Fields("get "+c.object+" -o jsonpath="+c.ip)...)
 		at, url := regexp.QuoteMeta(world.At(addr, 80)), "http://"+world.InURL(addr)+"/"
-		explain := "explain " + url + " --from lan"
+		explain := "explain -v " + url + " --from lan"
 		awaitMatches(t, w, explain, 1, "to use the "+c.offer)
 		w.Kubectl(t, strings.Fields(fmt.Sprintf(c.change, c.object))...)
 		awaitMatches(t, w, explain+" --probe", 1, `(?s)^verdict +delivered.* over `+shares+".*source IP unchanged")
 		awaitMatches(t, w, "show announcements", 1, at+" .*"+shares)
 		w.Must(t, "curl", "-fsS", "--fail-early", "-m", "10", "-H", "Connection: close", url+"?[1-60]")
-		flows := w.Verb("flows").Output()
+		flows := w.Verb("flows", "-v").Output()
 		for _, node := range []string{"node1", "node2", "node3"} {
 			if !regexp.MustCompile(`(?m)^` + node + " .*" + at + " .*; direct server return$").MatchString(flows) {
 				t.Errorf("%s has no connection to %s:\n%s", node, c.object, flows)
 			}
 		}
 	}
-	awaitMatches(t, w, "explain gateway/edge:81 --from lan", 1, "direct server return does not apply to this port")
+	awaitMatches(t, w, "explain -v gateway/edge:81 --from lan", 1, "direct server return does not apply to this port")
 	w.Must(t, "curl", "-fsS", "-m", "10", "http://"+world.At(addr, 81))
 
 	w.Kubectl(t, "delete", "ingress", "web")
 	apply(denyAllIngress)
-	awaitMatches(t, w, "explain svc/web --from lan", 3, `3\d\.\d% .* on node\d \(dropped`)
+	awaitMatches(t, w, "explain -v svc/web --from lan", 3, `3\d\.\d% .* on node\d \(dropped`)
 	wantText(t, w.Kubectl(t, "-n", "kube-system", "get", "svc/minato-ingress", "-o", "yaml"), key)
 }

@@ -14,6 +14,8 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/directreturn"
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -27,7 +29,7 @@ func startSpreading(t *testing.T) (*world.World, *directreturn.Cluster) {
 }
 
 func TestDirectServerReturnLosesNoConnection(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	w, c := startSpreading(t)
 	minato := commandsOf(t, w)
 	c.ExpectNoLoss(t, "the annotation, scaling, a rolling update and a new process", func() {
@@ -49,7 +51,7 @@ metadata: {name: web}
 spec: {podSelector: {}, ingress: [{from: [{ipBlock: {cidr: %s}}]}]}`
 
 func TestDirectServerReturnWithPoliciesAndADrainTimeout(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	w, c := startSpreading(t)
 	c.Annotate(t, true)
@@ -76,7 +78,7 @@ func TestDirectServerReturnWithPoliciesAndADrainTimeout(t *testing.T) {
 	}
 
 	w.Kubectl(t, "apply", "-f", c.Write(fmt.Sprintf(onlyFromRange, "172.30.0.0/24, except: [172.30.0.8/32]")))
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		for range 20 {
 			if conn, err := client.Dial(100 * time.Millisecond); err == nil {
 				conn.Close()

@@ -17,6 +17,8 @@ import (
 	"minato/internal/sys/netns"
 	"minato/test/kit/databases"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -49,7 +51,7 @@ func commandsOf(t *testing.T, w *world.World) func(args string) {
 // awaitMatches waits until the output of a command of minato matches a pattern a number of times.
 func awaitMatches(t *testing.T, w *world.World, command string, times int, pattern string) {
 	t.Helper()
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		out := w.Verb(strings.Fields(command)...).Output()
 		if n := len(regexp.MustCompile(pattern).FindAllString(out, -1)); n != times {
 			return fmt.Errorf("%s matches %q %d times, want %d:\n%.3000s", command, pattern, n, times, out)
@@ -59,7 +61,7 @@ func awaitMatches(t *testing.T, w *world.World, command string, times int, patte
 }
 
 func TestADrainTimeoutMovesTheClientsOfDatabases(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	w, c := startDatabases(t)
 	w.Kubectl(t, "-n", "plain", "annotate", "service", "db", "minato.io/drain-timeout=30")
 	c.MoveLabel(t)
@@ -67,8 +69,9 @@ func TestADrainTimeoutMovesTheClientsOfDatabases(t *testing.T) {
 	awaitMatches(t, w, "kubectl -n plain events --for=service/db", 1, invalid)
 	awaitMatches(t, w, "explain --all -n plain", 1, invalid)
 
-	const explain = "explain db:5432 --from pod/clients -n "
-	awaitMatches(t, w, "flows svc/drained/db", 100, `drained/first-\S+ +ended .* ago because of minato.io/drain-timeout`)
+	const explain = "explain -v db:5432 --from pod/clients -n "
+	awaitMatches(t, w, "flows -v svc/drained/db", 100,
+		`drained/first-\S+ +ended .* ago because of minato.io/drain-timeout`)
 	awaitMatches(t, w, explain+"drained", 2, `node1 has recently ended 50 connections to \S+ of pod drained/first-`)
 	awaitMatches(t, w, explain+"plain", 2, "node1 still forwards 50 connections .* would end such connections")
 	const metric = `minato_connections_ended_total{reason="drain_timeout"} 100`
@@ -77,14 +80,14 @@ func TestADrainTimeoutMovesTheClientsOfDatabases(t *testing.T) {
 	}
 
 	w.Kubectl(t, "-n", "plain", "annotate", "--overwrite", "service", "db", "minato.io/drain-timeout=1h")
-	awaitMatches(t, w, "flows svc/plain/db", 100, `no longer an endpoint; minato ends it in (1h|5\dm)`)
+	awaitMatches(t, w, "flows -v svc/plain/db", 100, `no longer an endpoint; minato ends it in (1h|5\dm)`)
 	c.ExpectOpen(t, "a long timeout was set")
 	w.Kubectl(t, "-n", "plain", "annotate", "--overwrite", "service", "db", "minato.io/drain-timeout=0s")
 	awaitMatches(t, w, "kubectl -n plain exec clients -- cat /tmp/ended", 100, "\n")
 }
 
 func TestOnlyADeadNodeEndsConnectionsByDefault(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	w, c := startDatabases(t)
 	minato := commandsOf(t, w)
 	const longerThanSilence = 35 * time.Second
@@ -104,14 +107,14 @@ func TestOnlyADeadNodeEndsConnectionsByDefault(t *testing.T) {
 	c.ExpectOpen(t, "an outage of the API, the kubelets and the agents")
 
 	lan := netns.FromPath(filepath.Join(netns.Dir, w.Name+"-lan"))
-	netnstest.Run(t, lan, "sh", "-ec",
+	netnstest.Shell(t, lan,
 		"bridge link set dev p-node3 state 0; sleep 15; bridge link set dev p-node3 state 3")
 	time.Sleep(longerThanSilence - 15*time.Second)
 	c.ExpectOpen(t, "a link was down for 15 s")
 
 	c.MoveLabel(t)
 	c.KillNode(t, func() { minato("node kill node3") })
-	awaitMatches(t, w, "flows svc/plain/db", 100, `ended .* because the backend's node is dead`)
+	awaitMatches(t, w, "flows -v svc/plain/db", 100, `ended .* because the backend's node is dead`)
 }
 
 const tcpRouteToWeb = `---
@@ -122,14 +125,14 @@ const tcpRouteToWeb = `---
  spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]}]}}`
 
 func TestDeletingATCPRouteOrItsGatewayResetsItsConnections(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "2"}, Images: []string{"nginx"}})
 	w.Kubectl(t, "run", "web", "--image=nginx", "--port=80", "--expose")
 
 	for _, object := range []string{"tcproute/web", "gateway/edge"} {
 		w.Kubectl(t, "apply", "-f", manifestWriter(t)(tcpRouteToWeb))
 		var conn net.Conn
-		world.Eventually(t, podTime, func() (err error) {
+		poll.OKWithin(t, podTime, func() (err error) {
 			ip := w.Kubectl(t, "get", "gateway", "edge", "-o", "jsonpath={.status.addresses[0].value}")
 			conn, err = w.Host.DialContext(t.Context(), "tcp", net.JoinHostPort(strings.TrimSpace(ip), "8000"))
 			return err

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -105,7 +106,7 @@ func (e ways) externalIP(t *testing.T) {
 	wantRow(t, e.s.shell(t, e.w, "kubectl get service"), "sample-externalip", "ClusterIP", anAddr, `192\.168\.3\.33`,
 		"8080/TCP", `\S+`)
 	wantAll(t, all, e.onLAN("192.168.3.33:8080"))
-	r := e.w.Shell("/", "minato explain 192.168.3.33:8080 --from lan")
+	r := e.w.Shell("/", "minato explain -v 192.168.3.33:8080 --from lan")
 	wantText(t, r.Output(), "default/sample-externalip, its ExternalIP", "the backend sees 192.168.3.33", "delivered")
 	for _, p := range all {
 		wantText(t, r.Stdout, p.IP.String()+":80 pod default/"+p.Name+" on "+p.Node)
@@ -117,7 +118,7 @@ func (e ways) nodePort(t *testing.T) {
 	e.w.Shell(e.s.dir, applyExternalIP)
 	e.s.shell(t, e.w, deleteExternalIP)
 	const curlRefused = 7
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if r := e.onLAN("192.168.3.33:8080")(); r.Code() != curlRefused {
 			return fmt.Errorf("an externalIP that is gone is to be refused, as by a node without Services: %q (%v)",
 				r.Output(), r.Err)
@@ -172,7 +173,7 @@ func (e ways) inAPod(dig string) world.Result {
 func (e ways) wantAnswers(t *testing.T, command string, want []string) {
 	t.Helper()
 	slices.Sort(want)
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		r := e.inAPod(command)
 		if r.Err != nil {
 			return fmt.Errorf("%s: %w\n%s", command, r.Err, r.Output())
@@ -182,7 +183,7 @@ func (e ways) wantAnswers(t *testing.T, command string, want []string) {
 		}
 		return nil
 	})
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if slices.Contains(e.w.Sandboxes(t), "default/testpod") {
 			return fmt.Errorf("the container runtime still runs testpod")
 		}
@@ -220,7 +221,7 @@ func (e ways) externalName(t *testing.T) {
 	dig := e.s.line(t, digInAPod+name)
 	wantAlias := func(target, addr string) {
 		t.Helper()
-		world.Eventually(t, netTime, func() error {
+		poll.OKWithin(t, netTime, func() error {
 			r := e.inAPod(dig)
 			for _, want := range []string{
 				regexp.QuoteMeta(name) + `\.\s+5\s+IN\s+CNAME\s+` + regexp.QuoteMeta(target) + `\.`,
@@ -260,7 +261,7 @@ func (e ways) selectorless(t *testing.T) {
 	wantRow(t, e.s.shell(t, e.w, "kubectl get service"), "sample-none-selector", "ClusterIP", regexp.QuoteMeta(ip),
 		"<none>", "8080/TCP", `\S+`)
 	var out string
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		out = e.s.shell(t, e.w, "kubectl describe svc sample-none-selector")
 		if !regexp.MustCompile(`(?m)^Endpoints:\s+(` + both + `)$`).MatchString(out) {
 			return fmt.Errorf("not both endpoints in:\n%s", out)
@@ -273,7 +274,7 @@ func (e ways) selectorless(t *testing.T) {
 	}
 	curl := e.s.line(t, "curl "+ip+":8080")
 	servers := map[string]int{}
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		r := e.w.OnNode("raspi001", strings.Fields(curl+" -s -m 3 -D -")...)
 		at := regexp.MustCompile(`(?m)^Server: (\S+)\s*$`).FindStringSubmatch(r.Stdout)
 		if at == nil {
@@ -300,7 +301,7 @@ func (e ways) remove(t *testing.T) {
 	if errs := gone.ReplaceAllString(r.Stderr, ""); errs != "" || strings.Count(r.Stdout, " deleted") < 8 {
 		t.Errorf("%s: %v\n%s", deleteAll, r.Err, r.Output())
 	}
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		left := e.w.Kubectl(t, "get", "service,endpoints,endpointslice,pod,statefulset,deployment", "-o", "name")
 		left = strings.Join(slices.DeleteFunc(strings.Fields(left),
 			func(name string) bool { return strings.HasSuffix(name, "/kubernetes") }), " ")

@@ -12,13 +12,15 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
 // TestFamilies does the steps of articles A, B, D and E that name no IPv4 address, on their examples, in instances of
 // IPv6 and of both families. In the latter every Service is first as its file says and then asks for both.
 func TestFamilies(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, tt := range []struct {
 		family string
@@ -100,7 +102,7 @@ func (f *families) fromPod(address string, flags ...string) func() world.Result 
 // addresses are those of an object, one of each family.
 func (f *families) addresses(t *testing.T, kind, name, path string) (all []netip.Addr) {
 	t.Helper()
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		all = nil
 		for _, text := range f.list(t, kind, name, path) {
 			a, err := netip.ParseAddr(text)
@@ -149,7 +151,7 @@ func (f *families) wantNames(t *testing.T, name string, want []netip.Addr) {
 		texts = append(texts, a.String())
 	}
 	slices.Sort(texts)
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if diff := cmp.Diff(texts, f.dug(t, name)); diff != "" {
 			return fmt.Errorf("addresses of %s (-want +got):\n%s", name, diff)
 		}
@@ -210,7 +212,7 @@ func (f *families) loadBalancer(t *testing.T) {
 	for _, a := range f.addresses(t, "service", "nginx-lb", ".status.loadBalancer.ingress[*].ip") {
 		address := netip.AddrPortFrom(a, 80).String()
 		wantAll(t, f.pods, func() world.Result { return f.w.OnLAN("curl", "-gsm", "3", "http://"+address+"/who") })
-		r := f.w.Verb("explain", address, "--from", "lan")
+		r := f.w.Verb("explain", "-v", address, "--from", "lan")
 		wantText(t, r.Output(), "default/nginx-lb, its LoadBalancer", "delivered")
 	}
 }
@@ -222,7 +224,7 @@ func (f *families) local(t *testing.T) {
 		if a.Is6() {
 			host = "fd00:172:30::1"
 		}
-		world.Eventually(t, netTime, func() error {
+		poll.OKWithin(t, netTime, func() error {
 			if r := f.w.OnLAN("curl", "-gsm", "3", "http://"+netip.AddrPortFrom(a, 80).String()); r.Err != nil {
 				return fmt.Errorf("%s: %w", r.Output(), r.Err)
 			}
@@ -247,7 +249,7 @@ func (f *families) ingress(t *testing.T) {
 	for _, a := range f.addresses(t, "ingress", "site", ".status.loadBalancer.ingress[*].ip") {
 		at = append(at, a.String())
 	}
-	explained := f.w.Verb("explain", "http://shop.example.com/blog/", "--from", "lan")
+	explained := f.w.Verb("explain", "-v", "http://shop.example.com/blog/", "--from", "lan")
 	wantText(t, explained.Output(), "delivered", "prefix /blog -> default/blog:8080")
 	certs := world.Certificate(t, "shop.example.com")
 	f.w.Kubectl(t, "create", "secret", "tls", "shop-tls", "--cert="+certs+"/tls.crt", "--key="+certs+"/tls.key")

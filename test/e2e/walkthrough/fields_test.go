@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -70,7 +71,7 @@ func (f fields) ports(t *testing.T) {
 	wantAll(t, p, f.fromNode(world.At(ip, 8080)))
 	wantAll(t, p, f.fromNode(world.At(ip, 8081)))
 	for protocol, port := range map[string]string{"udp": "8082", "sctp": "8083"} {
-		r := f.w.Verb("explain", world.At(ip, port), "--protocol", protocol, "--from", "node/node1")
+		r := f.w.Verb("explain", "-v", world.At(ip, port), "--protocol", protocol, "--from", "node/node1")
 		// nginx has no socket for UDP, and explain sees that. It does not look for those of SCTP.
 		refused := strings.Contains(r.Stdout, "no program listens at port 82/udp")
 		if want := world.At(p[0].IP.String(), strings.Replace(port, "80", "", 1)); refused != (protocol == "udp") ||
@@ -84,16 +85,16 @@ func (f fields) sticky(t *testing.T) {
 	f.apply(t, "session-affinity.yaml")
 	ip := clusterIP(t, f.w, "default", "sticky")
 	served := map[string]bool{}
-	world.Eventually(t, netTime, func() error { return f.fromNode(world.InURL(ip))().Err })
+	poll.OKWithin(t, netTime, func() error { return f.fromNode(world.InURL(ip))().Err })
 	for range requests {
 		served[f.fromNode(world.InURL(ip))().Stdout] = true
 	}
 	if len(served) != 1 {
 		t.Errorf("one client was served by %v", served)
 	}
-	wantText(t, f.w.Verb("explain", world.At(ip, 80), "--from", "node/node1").Stdout,
+	wantText(t, f.w.Verb("explain", "-v", world.At(ip, 80), "--from", "node/node1").Stdout,
 		"which the client keeps by session affinity", "and for 1m0s after each new connection")
-	wantText(t, f.w.Verb("flows", "svc/sticky").Stdout, world.InURL(world.Default().Node(1))+":",
+	wantText(t, f.w.Verb("flows", "-v", "svc/sticky").Stdout, world.InURL(world.Default().Node(1))+":",
 		"default/sticky "+world.At(ip, 80), "inside, policy Cluster", "session affinity 1m0s")
 }
 
@@ -111,7 +112,7 @@ func (f fields) local(t *testing.T) {
 		addr := f.w.Kubectl(t, "get", "node", p.Node, "-o", "jsonpath={.status.addresses[0].address}")
 		on := slices.DeleteFunc(slices.Clone(all), func(q pod) bool { return q.Node != p.Node })
 		wantAll(t, on, func() world.Result { return f.w.OnLAN("curl", "-s", "-m", "3", world.At(addr, 30090)+"/who") })
-		world.Eventually(t, netTime, func() error {
+		poll.OKWithin(t, netTime, func() error {
 			if log := f.w.Kubectl(t, "logs", p.Name); !regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(host) +
 				` - `).MatchString(log) {
 				return fmt.Errorf("%s has not seen %s, the client's own address:\n%s", p.Name, host, log)
@@ -123,7 +124,7 @@ func (f fields) local(t *testing.T) {
 
 func (f fields) loadBalancer(t *testing.T) {
 	f.apply(t, "load-balancer.yaml")
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		out := f.w.Kubectl(t, "get", "svc", "balanced")
 		if !regexp.MustCompile(`(?m)^balanced\s+LoadBalancer\s+` + anAddr +
 			`\s+172\.30\.0\.222\s+80:3\d{4}/TCP\s`).MatchString(out) {
@@ -134,7 +135,7 @@ func (f fields) loadBalancer(t *testing.T) {
 	who := func(flags ...string) world.Result {
 		return f.w.OnLAN(append([]string{"curl", "-s", "-m", "2", "172.30.0.222/who"}, flags...)...)
 	}
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if r := who(); !slices.Contains(podNames(f.nginx(t)), strings.TrimSpace(r.Stdout)) {
 			return fmt.Errorf("answer %q (%v), want the name of a pod", r.Output(), r.Err)
 		}
@@ -170,7 +171,7 @@ func (f fields) wantHealth(t *testing.T, all []pod) {
 		want := fmt.Sprintf(
 			`{"service":{"namespace":"default","name":"balanced"},"localEndpoints":%d,"serviceProxyHealthy":true}%d`,
 			local[node], code)
-		world.Eventually(t, netTime, func() error {
+		poll.OKWithin(t, netTime, func() error {
 			r := f.w.OnLAN("curl", "-s", "-m", "3", "-w", "%{http_code}", fmt.Sprintf("http://172.30.0.%d:32222/", 11+i))
 			if got := strings.Join(strings.Fields(r.Stdout), ""); got != want {
 				return fmt.Errorf("%s: got %q (%v), want %q", node, got, r.Err, want)
@@ -184,7 +185,7 @@ func (f fields) externalName(t *testing.T) {
 	f.apply(t, "external-name.yaml")
 	term, leave := f.alpine(t)
 	defer leave()
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		out := term.Do(t, "nslookup elsewhere")
 		if !slices.Contains(lookedUp(out), world.Default().Far) || !strings.Contains(out, "www.example.com") {
 			return fmt.Errorf("elsewhere is not www.example.com with its address:\n%s", out)

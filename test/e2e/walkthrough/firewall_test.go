@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -24,8 +25,8 @@ func TestAFirewallIsReloadedAndThenDrops(t *testing.T) {
 		w.Kubectl(t, "get", "service", "web", "-o", "jsonpath={.spec.ports[0].nodePort}"))
 	pod := w.PodNetns(t, "default", "web")
 
-	netnstest.Run(t, w.Host, "sh", "-ec", "nft flush ruleset; ip address del 10.96.0.10/32 dev lo")
-	world.Eventually(t, 15*time.Second, func() error {
+	netnstest.Shell(t, w.Host, "nft flush ruleset; ip address del 10.96.0.10/32 dev lo")
+	poll.OKWithin(t, 15*time.Second, func() error {
 		for _, to := range []string{nodePort, netnstest.HostAddr + ":8080"} {
 			if _, err := netnstest.TryRun(w.Topology.Internet, "curl", "-sSm2", "--noproxy", "*", to); err != nil {
 				return err
@@ -37,8 +38,8 @@ func TestAFirewallIsReloadedAndThenDrops(t *testing.T) {
 
 	netnstest.Run(t, w.Host, "nft", "table inet office { chain wall { type filter hook forward priority 0; drop; }; }")
 	const cause = "rule 1 of the chain wall of the nftables table inet office"
-	for _, command := range [][]string{{"status"}, {"doctor"}, {"explain", "--from", "lan", nodePort}} {
-		world.Eventually(t, 15*time.Second, func() error {
+	for _, command := range [][]string{{"status", "-v"}, {"doctor"}, {"explain", "-v", "--from", "lan", nodePort}} {
+		poll.OKWithin(t, 15*time.Second, func() error {
 			r := w.Verb(command...)
 			if r.Code() == 0 && command[0] != "explain" ||
 				!strings.Contains(strings.Join(strings.Fields(r.Output()), " "), cause) {
@@ -48,5 +49,5 @@ func TestAFirewallIsReloadedAndThenDrops(t *testing.T) {
 		})
 	}
 	netnstest.Run(t, w.Host, "nft", "delete table inet office")
-	world.Eventually(t, 15*time.Second, func() error { return w.Verb("status").Err })
+	poll.OKWithin(t, 15*time.Second, func() error { return w.Verb("status").Err })
 }

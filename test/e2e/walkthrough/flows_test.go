@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"minato/internal/text/layout"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -28,7 +29,7 @@ func TestFlowsShowsFailedRequestsAndNames(t *testing.T) {
 	// Repeat each request until the nodes know its route and endpoints. The pod's httpd has no pages.
 	request := func(host, url, want string) {
 		t.Helper()
-		world.Eventually(t, podTime, func() error {
+		poll.OKWithin(t, podTime, func() error {
 			got := w.Kubectl(t, "-n", "shop", "exec", "deploy/storefront", "--", "sh", "-c",
 				fmt.Sprintf("timeout 20 wget -O- --header 'Host: %s' %s 2>&1 || true", host, url))
 			if !strings.Contains(got, want) {
@@ -77,8 +78,10 @@ func TestFlowsShowsFailedRequestsAndNames(t *testing.T) {
 	expect("shop/catalogservice", ok, typo, "!"+refused, "!"+empty)
 	expect("--node node1", typo)
 	expect("--node node2", "!"+typo)
-	expect("| cat", `\ANODE PROTO`, "!Ingress", "!unknown name")
-	expect("--l7 | cat", `\ANODE PROTO`, refused, typo)
+	expect("| cat", `\ACLIENT .*\n`+empty, refused, ok, typo, scanner)
+	expect("-n blog | cat", empty, "!shop/site", "!"+typo, "!"+scanner)
+	expect("-v | cat", `\ANODE PROTO`, "!Ingress", "!unknown name")
+	expect("-v --l7 | cat", `\ANODE PROTO`, refused, typo)
 	expect("-o json", `"frontend":`, `!"event":`)
 	expect("-o json --l7", `"frontend":`, `"route":"blog/posts","port":80,"cause":"no_endpoint"`, `"event":"failedName"`,
 		"!secret")

@@ -7,11 +7,12 @@ import (
 	"testing"
 
 	"minato/internal/cluster/gatewayapi/bundle"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
 func TestTheCRDsOfTheGatewayAPIAreThereAndCanBeReplaced(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "1"}})
 	want := func(text string, args ...string) {

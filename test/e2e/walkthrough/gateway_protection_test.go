@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -81,7 +82,7 @@ func TestNoForbiddenRequestPassesWhileProtectionChangesAndTheProxyRestarts(t *te
 	transport := &http.Transport{DialContext: w.Host.DialContext, MaxIdleConnsPerHost: 4}
 	defer transport.CloseIdleConnections()
 	client := protectionClient{Client: &http.Client{Transport: transport, Timeout: 2 * time.Second}}
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		client.addr = w.Kubectl(t, "get", "gateway/edge", "-o", "jsonpath={.status.addresses[0].value}")
 		_, err := netip.ParseAddr(client.addr)
 		return err
@@ -112,7 +113,7 @@ func TestNoForbiddenRequestPassesWhileProtectionChangesAndTheProxyRestarts(t *te
 	// expect waits for the status of a request with a password, for the cause in the route's status, and for more load.
 	expect := func(password string, status int, cause string) {
 		t.Helper()
-		world.Eventually(t, podTime, func() error {
+		poll.OKWithin(t, podTime, func() error {
 			open, admin := client.get(ctx, "/", ""), client.get(ctx, "/admin", password)
 			conditions := w.Kubectl(t, "get", "httproute/site", "-o", "jsonpath={.status.parents[0].conditions}")
 			if open != http.StatusOK || admin != status || !strings.Contains(conditions, cause) {
@@ -122,7 +123,7 @@ func TestNoForbiddenRequestPassesWhileProtectionChangesAndTheProxyRestarts(t *te
 		})
 
 		enough := refused.Load() + 200
-		world.Eventually(t, podTime, func() error {
+		poll.OKWithin(t, podTime, func() error {
 			if refused.Load() < enough {
 				return fmt.Errorf("only %d of %d requests were answered", refused.Load(), enough)
 			}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/readme"
 	"minato/test/kit/world"
 )
@@ -50,7 +51,7 @@ func TestGatewayExamples(t *testing.T) {
 			variables += " " + m[1] + "=" + r.Stdout
 			continue
 		}
-		world.Eventually(t, podTime, func() error { // a change takes a moment to reach the nodes
+		poll.OKWithin(t, podTime, func() error { // a change takes a moment to reach the nodes
 			r := w.Shell(dir, variables+"; "+line)
 			if r.Err == nil && mask(r.Output()) == mask(want) {
 				return nil
@@ -63,7 +64,7 @@ func TestGatewayExamples(t *testing.T) {
 		})
 	}
 	t.Run("APolicyOfAnotherVendorCloses", func(t *testing.T) {
-		world.Eventually(t, podTime, func() error { // the first attempt only installs the definition
+		poll.OKWithin(t, podTime, func() error { // the first attempt only installs the definition
 			return w.Shell("/", "echo '"+securityPolicy+"' | kubectl apply -f -").Err
 		})
 		w.Kubectl(t, "wait", "--for=condition=Accepted=false", "--timeout=2m", "gateway/closed")

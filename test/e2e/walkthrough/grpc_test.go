@@ -13,6 +13,8 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/grpcguide"
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -31,7 +33,7 @@ func TestAnInternalGatewayBalancesGRPCCalls(t *testing.T) {
 		Network: func(p grpcguide.Pod) netns.NS { return w.PodNetns(t, p.Namespace, p.Name) }}.Follow(t)
 	expect := func(host string, want codes.Code) {
 		t.Helper()
-		world.Eventually(t, netTime, func() error {
+		poll.OKWithin(t, netTime, func() error {
 			for _, c := range clients {
 				if _, err := c.Call(t.Context(), host, 4); grpcstatus.Code(err) != want {
 					return fmt.Errorf("%s calls %s: got %v, want %s", c.Name, host, err, want)
@@ -49,8 +51,8 @@ func TestAnInternalGatewayBalancesGRPCCalls(t *testing.T) {
 		explain := func(args ...string) string {
 			return w.OnLAN(append(append([]string{w.Minato, "explain"}, source...), args...)...).Output()
 		}
-		wantText(t, explain("-n", "frontend", url), "delivered: the Gateway forwards to ", "(GRPCRoute shop/orders")
-		wantText(t, explain("grpcroute/shop/orders", "--from", "lan"), "is a ClusterIP", "block-external-access")
+		wantText(t, explain("-v", "-n", "frontend", url), "delivered: the Gateway forwards to ", "(GRPCRoute shop/orders")
+		wantText(t, explain("-v", "grpcroute/shop/orders", "--from", "lan"), "is a ClusterIP", "block-external-access")
 		wantText(t, explain("--all", "-n", "shop"), "0 broken, 0 warnings")
 	}
 
@@ -73,7 +75,7 @@ func TestAnInternalGatewayBalancesGRPCCalls(t *testing.T) {
 }
 
 func TestGRPCChannelsSurviveTheDeathOfAnUninvolvedNode(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	w := world.Start(t, world.Config{Images: []string{grpcguide.Image}, Up: []string{"--nodes", "3"}})
 	w.Kubectl(t, "label", "node", "node3", grpcguide.EmptyLabel+"=true")
 	clients := grpcguide.Cluster{Kubectl: w.Kubectl, File: grpcguide.File,

@@ -14,6 +14,8 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -43,20 +45,10 @@ func moveTo(address string) string {
 
 // build joins the machine to the network, in place of its link to the internet.
 func (h *home) build(t *testing.T, machine netns.NS, internet netns.NS) {
-	plug := netnstest.NewNamespace(t, "switch")
-	netnstest.Run(t, plug, "ip", "link", "add", "br0", "type", "bridge")
-	netnstest.Run(t, plug, "ip", "link", "set", "br0", "up")
-	h.laptop, h.printer = netnstest.NewNamespace(t, "laptop"), netnstest.NewNamespace(t, "printer")
-	for i, end := range []struct {
-		ns   netns.NS
-		link string
-		addr string
-	}{{internet, "home0", homeRouter}, {machine, "eth0", homeMachine}, {h.laptop, "eth0", homeLaptop}, {h.printer, "eth0",
-		homePrinter}} {
-		port := fmt.Sprintf("port%d", i)
-		netnstest.AddVethPair(t, end.ns, end.link, end.addr+"/24", plug, port, "")
-		netnstest.Run(t, plug, "ip", "link", "set", port, "master", "br0")
-	}
+	lan := netnstest.NewLAN(t)
+	lan.Connect("router", internet, "home0", homeRouter+"/24")
+	lan.Connect("machine", machine, "eth0", homeMachine+"/24")
+	h.laptop, h.printer = lan.AddMachine("laptop", homeLaptop+"/24"), lan.AddMachine("printer", homePrinter+"/24")
 	for _, ns := range []netns.NS{machine, h.laptop, h.printer} {
 		netnstest.Run(t, ns, "ip", "route", "replace", "default", "via", homeRouter)
 	}
@@ -93,7 +85,7 @@ func (h *home) onLaptop(url string, flags ...string) func() world.Result {
 }
 
 func TestHome(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	images := []string{"nginx", "nginx:1.12", "redis:3.2", "centos:7"}
 	// another resolver and another web server, on all addresses of the machine
@@ -128,7 +120,7 @@ func TestAHostNetworkPodOfAHostNodeHasTheNameAndThePortsOfTheMachine(t *testing.
 	h := startHome(t, []string{"busybox"}, nil)
 	h.w.Kubectl(t, "run", "web", "--image=busybox", `--overrides={"spec":{"hostNetwork":true}}`, "--", "sh", "-c",
 		"hostname >/tmp/index.html; exec httpd -f -p 8080 -h /tmp")
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if r := h.onLaptop("http://" + homeMachine + ":8080")(); r.Stdout != name+"\n" {
 			return fmt.Errorf("the pod answers %q, %v; want %q", r.Stdout, r.Err, name)
 		}
@@ -143,7 +135,7 @@ func TestAHostNodeFollowsTheMachineToAnotherAddress(t *testing.T) {
 	h.w.Kubectl(t, "create", "service", "loadbalancer", "waits", "--tcp=80")
 	wantNode := func(addr string) {
 		t.Helper()
-		world.Eventually(t, podTime, func() error {
+		poll.OKWithin(t, podTime, func() error {
 			r := h.w.Verb("kubectl", "get", "nodes", "-o", "wide")
 			if !regexp.MustCompile(`\sReady\s.*\s` + regexp.QuoteMeta(addr) + `\s`).MatchString(r.Stdout) {
 				return fmt.Errorf("no Ready node at %s:\n%s", addr, r.Output())
@@ -151,9 +143,9 @@ func TestAHostNodeFollowsTheMachineToAnotherAddress(t *testing.T) {
 			return nil
 		})
 	}
-	move := func(to string) { netnstest.Run(t, h.w.Host, "sh", "-ec", moveTo(to)) }
+	move := func(to string) { netnstest.Shell(t, h.w.Host, moveTo(to)) }
 	wantNode(homeMachine)
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if out := h.w.Kubectl(t, "describe", "service", "waits"); !strings.Contains(out,
 			"minato up --host --lb-range FIRST-LAST") {
 			return fmt.Errorf("no Event says how to get an address:\n%s", out)
@@ -225,7 +217,7 @@ func (h *home) taken(t *testing.T) {
 	t.Cleanup(func() { h.w.Kubectl(t, "delete", "service", "printer", "any") })
 	mac := regexp.MustCompile(`link/ether (\S+)`).FindStringSubmatch(netnstest.Run(t, h.printer, "ip", "link", "show",
 		"eth0"))[1]
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		out := h.w.Kubectl(t, "describe", "service", "printer")
 		if !strings.Contains(out, homePrinter+`" is used by another machine on the LAN, `+mac) {
 			return fmt.Errorf("no Event names %s:\n%s", mac, out)
@@ -247,7 +239,7 @@ func (h *home) selectorless(t *testing.T) {
 	h.s.shell(t, h.w, "kubectl describe svc sample-none-selector")
 	ip := clusterIP(t, h.w, "default", "sample-none-selector")
 	curl := h.s.line(t, "curl "+ip+":8080")
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if r := h.w.Shell("/", curl+" -s -m 3"); !strings.Contains(r.Stdout, "the internet greets") {
 			return fmt.Errorf("%s: %v %s", curl, r.Err, r.Output())
 		}
@@ -263,7 +255,7 @@ func (h *home) ingress(t *testing.T) {
 	shop := readyPods(t, h.w, "default", "app=shop", 2)
 	at := e.ingressAddress(t, "80")
 	names := map[string]bool{}
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		r := h.onLaptop("http://shop.example.com/", "--connect-to", "::"+at+":")()
 		name, ok := strings.CutPrefix(strings.TrimSpace(r.Stdout), "shop ")
 		if !ok {
@@ -307,7 +299,7 @@ func (h *home) remove(t *testing.T) {
 	}
 	h.w.Shell(h.s.dir, h.s.line(t, deleteAll))
 	h.w.Kubectl(t, "delete", "configmap", "config", "-n", "metallb-system", "--ignore-not-found")
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if left := h.w.Kubectl(t, "get", "pod", "-o", "name"); left != "" {
 			return fmt.Errorf("still there: %s", left)
 		}

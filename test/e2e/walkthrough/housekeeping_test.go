@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -30,7 +31,7 @@ func TestLogsAreRotatedAndCommandsWithoutRootGiveAdvice(t *testing.T) {
 		if err := os.Truncate(file, 11<<20); err != nil {
 			t.Fatal(err)
 		}
-		world.Eventually(t, 20*time.Second, func() error {
+		poll.OKWithin(t, 20*time.Second, func() error {
 			if fi, err := os.Stat(file); err != nil || fi.Size() > 1<<20 {
 				return fmt.Errorf("%s was not rotated: %v", name, err)
 			}

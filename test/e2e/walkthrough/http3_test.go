@@ -17,6 +17,8 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -32,11 +34,11 @@ const http3Manifests = `---
 ` + world.HTTP3Site
 
 func TestChromiumUsesHTTP3AndLosesNoRequestInAnUpgrade(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "2"}})
 	get := func(args ...string) (value string) {
-		world.Eventually(t, netTime, func() error {
+		poll.OKWithin(t, netTime, func() error {
 			if value = strings.TrimSpace(w.Kubectl(t, append([]string{"get"}, args...)...)); value == "" {
 				return fmt.Errorf("%v is empty", args)
 			}
@@ -52,7 +54,7 @@ func TestChromiumUsesHTTP3AndLosesNoRequestInAnUpgrade(t *testing.T) {
 	handshakes := func() error {
 		return errors.Join(handshakeQUIC(t, w, world.At(gateway, 443)), handshakeQUIC(t, w, world.At(ingress, 443)))
 	}
-	world.Eventually(t, netTime, handshakes)
+	poll.OKWithin(t, netTime, handshakes)
 	for _, addr := range []string{gateway, ingress} {
 		wantText(t, mustVerb(t, w, "explain", world.At(addr, 443), "--protocol", "udp", "--from", "lan"), "delivered")
 	}
@@ -70,11 +72,11 @@ func TestChromiumUsesHTTP3AndLosesNoRequestInAnUpgrade(t *testing.T) {
 		mustVerb(t, w, "up", "--detach", "--replace")
 		close(finish)
 		wantText(t, b.Eval(t, "slow"), "begun, ended")
-		world.Eventually(t, netTime, handshakes)
+		poll.OKWithin(t, netTime, handshakes)
 	})
 
 	w.Kubectl(t, "patch", "configmap", "p", "-p", `{"data": {"use-http3": "false"}}`)
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if all := w.Kubectl(t, "get", "service", "-A"); strings.Contains(all, "443/UDP") {
 			return fmt.Errorf("a Service still has the port:\n%s", all)
 		}

@@ -22,11 +22,13 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
 func TestImagesComeFromFoldersAndMirrorsAndAreRemoved(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "1"}})
 	base, err := tarball.ImageFromPath(busybox(t), nil)
@@ -60,7 +62,7 @@ func (s imageSources) runs(t *testing.T, pod, image, version string, flags ...st
 	t.Helper()
 	s.Kubectl(t, append([]string{"run", pod, "--image=" + image, "--image-pull-policy=Always",
 		`--overrides={"spec":{"terminationGracePeriodSeconds":0}}`}, flags...)...)
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if r := s.Verb("kubectl", "logs", pod); r.Stdout != "version "+version+"\n" {
 			return fmt.Errorf("%s logs %q:\n%s", pod, r.Output(), s.Kubectl(t, "get", "events"))
 		}
@@ -72,7 +74,7 @@ func (s imageSources) runs(t *testing.T, pod, image, version string, flags ...st
 func (s imageSources) fails(t *testing.T, pod, image, text string) {
 	t.Helper()
 	s.Kubectl(t, "run", pod, "--image="+image)
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if out := s.Kubectl(t, "get", "events", "--field-selector=involvedObject.name="+pod); !strings.Contains(out, text) {
 			return fmt.Errorf("no Event says %q:\n%s", text, out)
 		}
@@ -100,7 +102,7 @@ func (s imageSources) remove(t *testing.T) {
 	s.expect(t, "minato image remove old:1", 1, "no image")
 	s.expect(t, "kubectl exec old -- echo alive", 0, "alive")
 	s.expect(t, "minato image remove --force folder:1 && kubectl delete pod old folder", 0)
-	world.Eventually(t, podTime, func() error { // only the pause image is left, in the store and unpacked
+	poll.OKWithin(t, podTime, func() error { // only the pause image is left, in the store and unpacked
 		r := s.Shell(s.StateDir, "find images containerd/root -type f -size +500k ! -name '*.db'")
 		if r.Err != nil || r.Stdout != "" {
 			return fmt.Errorf("the space is not free: %v\n%s", r.Err, r.Output())
@@ -202,8 +204,8 @@ func (s imageSources) registryHosts(t *testing.T) {
 	s.runs(t, "docker-style", "docker-style.test/app:both", "first")
 	write("127.0.0.1:5002/hosts.toml", "server = oops")
 	s.fails(t, "broken", "127.0.0.1:5002/app:origin", "127.0.0.1:5002/hosts.toml")
-	world.Eventually(t, podTime, func() error {
-		if r := s.Verb("status"); r.Code() != 1 || !strings.Contains(r.Stdout, "127.0.0.1:5002/hosts.toml") {
+	poll.OKWithin(t, podTime, func() error {
+		if r := s.Verb("status", "-v"); r.Code() != 1 || !strings.Contains(r.Stdout, "127.0.0.1:5002/hosts.toml") {
 			return fmt.Errorf("status does not name the broken file:\n%s", r.Output())
 		}
 		return nil

@@ -19,6 +19,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -92,7 +94,7 @@ spec:
 
 // Whoever develops an image builds it again under the same name, loads it and restarts the rollout.
 func TestAnImageThatIsLoadedAgainIsUsed(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "2"}})
 	base, err := tarball.ImageFromPath(busybox(t), nil)
@@ -113,7 +115,7 @@ func TestAnImageThatIsLoadedAgainIsUsed(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.Kubectl(t, "apply", "-f", file) // before there is an image: pods wait for it, whatever their policy is
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		out := w.Kubectl(t, "get", "pods", "-l", "app=never", "-o",
 			"jsonpath={.items[*].status.containerStatuses[0].state.waiting.reason}")
 		if out != "ErrImageNeverPull ErrImageNeverPull" {

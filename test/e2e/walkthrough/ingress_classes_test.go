@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -22,7 +23,7 @@ func TestEachFurtherIngressClassHasItsOwnAddress(t *testing.T) {
 		return strings.TrimSpace(w.Kubectl(t, args...))
 	}
 	var shared, own string
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		shared, own = address("ingress", "site"), address("ingress", "wiki")
 		if shared == "" || own == "" || shared != address("service", "-n", "kube-system", "minato-ingress") ||
 			own != address("service", "-n", "kube-system", "minato-ingress-inner") {
@@ -51,9 +52,9 @@ func TestEachFurtherIngressClassHasItsOwnAddress(t *testing.T) {
 		t.Errorf("the class answers at %s: %s", target, r.Output())
 	}
 	for want, args := range map[string][]string{
-		"class inner at Service kube-system/minato-ingress-inner": {"show", "routes"},
-		bracketed(own) + ":80":          {"explain", "http://wiki.test/", "--from", "lan"},
-		"is for the clients of Service": {"explain", target, "--from", "lan"},
+		"class inner at Service kube-system/minato-ingress-inner": {"show", "routes", "-v"},
+		bracketed(own) + ":80":          {"explain", "-v", "http://wiki.test/", "--from", "lan"},
+		"is for the clients of Service": {"explain", "-v", target, "--from", "lan"},
 	} {
 		if got := w.Verb(args...).Output(); !strings.Contains(got, want) {
 			t.Errorf("minato %v lacks %q:\n%s", args, want, got)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -44,7 +45,7 @@ func TestAClassWithoutIngressesServesItsTCPAndUDPPorts(t *testing.T) {
 	}
 	w.Kubectl(t, "apply", "-f", file)
 	var address string
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		address = strings.TrimSpace(w.Kubectl(t, "get", "service", "-n", "kube-system", "minato-ingress",
 			"--ignore-not-found", "-o", "jsonpath={.status.loadBalancer.ingress[0].ip}"))
 		if address == "" {
@@ -61,10 +62,10 @@ func TestAClassWithoutIngressesServesItsTCPAndUDPPorts(t *testing.T) {
 		}
 		return nil
 	}
-	world.Eventually(t, netTime, answers)
+	poll.OKWithin(t, netTime, answers)
 	for want, args := range map[string][]string{
-		"stream 53/udp of class nginx -> default/mock:53":    {"show", "routes"},
-		"forwards 22/tcp of class nginx -> default/mock:ssh": {"explain", world.At(address, 22), "--from", "lan"},
+		"stream 53/udp of class nginx -> default/mock:53":    {"show", "routes", "-v"},
+		"forwards 22/tcp of class nginx -> default/mock:ssh": {"explain", "-v", world.At(address, 22), "--from", "lan"},
 	} {
 		if got := w.Verb(args...).Output(); !strings.Contains(got, want) {
 			t.Errorf("minato %v lacks %q:\n%s", args, want, got)

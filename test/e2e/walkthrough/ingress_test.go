@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -76,7 +77,7 @@ func (e ways) wantSite(t *testing.T, at, url, word string, all []pod, flags ...s
 // wantAnswer compares status and redirection.
 func (e ways) wantAnswer(t *testing.T, at, url, want string) {
 	t.Helper()
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if r := e.get(at, url, "-o", "/dev/null", "-w", "%{http_code} %{redirect_url}"); r.Stdout != want {
 			return fmt.Errorf("%s at %s: got %q (%v), want %q", url, at, r.Output(), r.Err, want)
 		}
@@ -88,7 +89,7 @@ func (e ways) wantAnswer(t *testing.T, at, url, want string) {
 func (e ways) ingressAddress(t *testing.T, ports string) (addr string) {
 	t.Helper()
 	row := regexp.MustCompile(`(?m)^site\s+minato\s+shop\.example\.com\s+(192\.168\.3\.\d+)\s+` + ports + `\s+\S+$`)
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		out := e.w.Kubectl(t, "get", "ingress")
 		m := row.FindStringSubmatch(out)
 		if m == nil {

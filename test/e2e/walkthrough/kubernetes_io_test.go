@@ -9,13 +9,15 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
 // The tutorials of kubernetes.io about persistent volumes work as they are written: with the same commands, names and
 // images, and with WordPress and a database that really run.
 func TestTutorialsOfKubernetesIO(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Images: []string{"nginx", "registry.k8s.io/nginx-slim:0.21",
 		"registry.k8s.io/nginx-slim:0.24", "busybox:1.28"}})
@@ -51,7 +53,7 @@ func (g guide) run(t *testing.T, line string, parts ...string) {
 // until repeats a line of shell until its output is text.
 func (g guide) until(t *testing.T, line, text string) {
 	t.Helper()
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		r := g.w.Shell(g.s.dir, line)
 		if got := strings.ReplaceAll(r.Stdout, "\r", ""); r.Err != nil || got != text {
 			return fmt.Errorf("%s: %q, %v, want %q\n%s", line, got, r.Err, text, r.Stderr)

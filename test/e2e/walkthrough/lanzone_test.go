@@ -13,6 +13,7 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -55,14 +56,14 @@ func digOnce(ns netns.NS, query, want string) error {
 
 func awaitDig(t *testing.T, ns netns.NS, query, want string) {
 	t.Helper()
-	world.Eventually(t, netTime, func() error { return digOnce(ns, "+time=1 "+query, want) })
+	poll.OKWithin(t, netTime, func() error { return digOnce(ns, "+time=1 "+query, want) })
 }
 
 // matchStatus returns the groups of a pattern in the output of `minato status`.
 func matchStatus(t *testing.T, w *world.World, pattern string) (groups []string) {
 	t.Helper()
-	world.Eventually(t, podTime, func() error {
-		out := w.Verb("status").Output()
+	poll.OKWithin(t, podTime, func() error {
+		out := w.Verb("status", "-v").Output()
 		if groups = regexp.MustCompile(pattern).FindStringSubmatch(out); groups == nil {
 			return fmt.Errorf("the status does not match %q:\n%s", pattern, out)
 		}
@@ -74,7 +75,7 @@ func matchStatus(t *testing.T, w *world.World, pattern string) (groups []string)
 // awaitAddress returns the first address in the status of a Service, an Ingress or a Gateway.
 func awaitAddress(t *testing.T, w *world.World, namespace, object string) (addr string) {
 	t.Helper()
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if addr = w.Kubectl(t, "get", "-n", namespace, object, "-o",
 			"jsonpath={.status.loadBalancer.ingress[0].ip}{.status.addresses[0].value}"); addr == "" {
 			return fmt.Errorf("%s has no address", object)
@@ -192,7 +193,7 @@ func TestTheLANZoneSharesTheMachineWithAResolver(t *testing.T) {
 	awaitDig(t, w.Host, "@172.30.0.1 -p 5300 web.default.home.arpa", web)
 
 	move := func(to string) {
-		netnstest.Run(t, w.Host, "sh", "-ec", moveTo(to))
+		netnstest.Shell(t, w.Host, moveTo(to))
 		awaitDig(t, h.laptop, "@"+to+" -p 5300 web.default.home.arpa", web)
 	}
 	move("192.168.3.44")

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -50,7 +51,7 @@ func TestProgramsOfBothCLibrariesFindNames(t *testing.T) {
 	}
 	for _, libc := range resolvers {
 		t.Run(libc, func(t *testing.T) {
-			world.Eventually(t, netTime, func() error {
+			poll.OKWithin(t, netTime, func() error {
 				if diff := cmp.Diff(want, lookUp(t, w, libc, want)); diff != "" {
 					return fmt.Errorf("addresses (-want +got):\n%s", diff)
 				}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -29,7 +30,7 @@ func (e ways) defaultPool(t *testing.T) {
 		"--port=8080", "--target-port=80")
 	t.Cleanup(func() { e.w.Kubectl(t, "delete", "service", "unconfigured") })
 	var addr netip.Addr
-	world.Eventually(t, netTime, func() (err error) {
+	poll.OKWithin(t, netTime, func() (err error) {
 		addr, err = netip.ParseAddr(e.w.Kubectl(t, "get", "service", "unconfigured", "-o",
 			"jsonpath={.status.loadBalancer.ingress[0].ip}"))
 		return err
@@ -53,7 +54,7 @@ func (e ways) balanced(t *testing.T) []pod {
 	if e.s.fromArticle() && strings.HasSuffix(r.Stdout, " created\n") { // kubectl tells of a warning once
 		wantText(t, r.Stderr, "Warning: spec.loadBalancerSourceRanges[0]: ", "192.168.3.0/8", "192.0.0.0/8")
 	}
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		out := e.s.shell(t, e.w, "kubectl get services")
 		row := `(?m)^sample-lb\s+LoadBalancer\s+` + anAddr + `\s+192\.168\.3\.100\s+8080:30082/TCP\s+\S+$`
 		if !regexp.MustCompile(row).MatchString(out) {
@@ -81,7 +82,7 @@ func (e ways) loadBalancer(t *testing.T) {
 	if owner == "" || !slices.Contains(nodes, owner) {
 		t.Errorf("192.168.3.100 is at %q, want one of the nodes' links %q", owner, nodes)
 	}
-	r := e.w.Shell("/", "minato explain 192.168.3.100:8080 --from lan")
+	r := e.w.Shell("/", "minato explain -v 192.168.3.100:8080 --from lan")
 	wantText(t, r.Output(), "default/sample-lb, its LoadBalancer", "delivered")
 }
 
@@ -102,11 +103,12 @@ func (e ways) ranges(t *testing.T) {
 		}
 	}
 	wantAll(t, all, e.onLAN("192.168.3.33:30082"))
-	r := e.w.Verb("explain", "192.168.3.100:8080", "--from", netnstest.HostAddr)
+	r := e.w.Verb("explain", "-v", "192.168.3.100:8080", "--from", netnstest.HostAddr)
 	allowed := "192.168.3.0/24"
 	if e.s.fromArticle() {
 		allowed = "192.0.0.0/8" // written there as 192.168.3.0/8
 	}
-	wantText(t, r.Output(), "dropped: spec.loadBalancerSourceRanges of Service default/sample-lb lets only "+allowed+" in")
+	wantText(t, r.Output(), "dropped on the way to Service default/sample-lb\n",
+		"spec.loadBalancerSourceRanges of Service default/sample-lb lets only "+allowed+" in")
 	wantAll(t, all, e.onLAN("192.168.3.100:8080"))
 }

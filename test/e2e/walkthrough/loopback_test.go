@@ -16,6 +16,8 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/load"
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -69,7 +71,7 @@ func (c *conversation) said() int {
 func (c *conversation) goesOn(t *testing.T) (before int) {
 	t.Helper()
 	before = c.said()
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if c.said() < before+20 {
 			return errors.New("the conversation does not go on")
 		}
@@ -149,7 +151,7 @@ func startEcho(t *testing.T, up ...string) (w *world.World, node netns.NS) {
 // awaitAnswer waits until new clients of the port are answered.
 func awaitAnswer(t *testing.T, node netns.NS, port int) {
 	t.Helper()
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		c := converse(t, node, loopback(port), time.Second)
 		c.run(t.Context(), 1)
 		if c.missing() != nil {
@@ -161,7 +163,7 @@ func awaitAnswer(t *testing.T, node netns.NS, port int) {
 
 // While another process takes over, no connection at the loopback fails, and clients of UDP are answered afterwards.
 func TestATakeoverLosesNoConnectionAtTheLoopback(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	w, node := startEcho(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -183,7 +185,7 @@ func TestATakeoverLosesNoConnectionAtTheLoopback(t *testing.T) {
 // A process that is killed leaves nothing that keeps the next one from answering: neither at the ports, nor for clients
 // that were answered before, nor for connections.
 func TestTheLoopbackAnswersAgainAfterACrash(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	w, node := startEcho(t)
 	known := converse(t, node, loopback(30053), 5*time.Millisecond)
 	known.run(t.Context(), 10)
@@ -218,7 +220,7 @@ func TestTheLoopbackAnswersAgainAfterACrash(t *testing.T) {
 		if len(connections.Failed()) > 0 || connections.Connections() == 0 {
 			t.Error(connections)
 		}
-		if status := w.Verb("status").Output(); strings.Contains(status, "not answered at") {
+		if status := w.Verb("status", "-v").Output(); strings.Contains(status, "not answered at") {
 			t.Errorf("status:\n%s", status)
 		}
 	}

@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
 func TestPodsReachTheUsersMachineByName(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, mode := range []string{"--nodes=1", "--host"} {
 		t.Run(mode, func(t *testing.T) {
@@ -23,7 +25,7 @@ func TestPodsReachTheUsersMachineByName(t *testing.T) {
 			w.Kubectl(t, "create", "service", "externalname", "db", "--external-name=host.minato.internal")
 			await := func(line, want string) {
 				t.Helper()
-				world.Eventually(t, podTime, func() error {
+				poll.OKWithin(t, podTime, func() error {
 					if out := w.Shell("/", line).Output(); !strings.Contains(out, want) {
 						return fmt.Errorf("%s: want %q:\n%s", line, want, out)
 					}
@@ -33,12 +35,12 @@ func TestPodsReachTheUsersMachineByName(t *testing.T) {
 			for _, name := range []string{"host.minato.internal", "db"} {
 				await("kubectl exec app -- nc -w 5 "+name+" 5432", "database")
 				await("kubectl exec app -- nc -w 5 "+name+" 5433", "refused")
-				explain := "minato explain " + name + ":5432 --from pod/app"
+				explain := "minato explain -v " + name + ":5432 --from pod/app"
 				await(explain, "delivered")
 				await(explain+" --kubeconfig "+w.Kubeconfig(), ":5432/tcp") // it has found an address
 			}
 			w.Kubectl(t, "run", "own", "--image=busybox", `--overrides={"spec":{"dnsPolicy":"Default"}}`, "--", "sleep", "999")
-			await("minato explain host.minato.internal:5432 --from pod/own", "set dnsPolicy: ClusterFirst")
+			await("minato explain -v host.minato.internal:5432 --from pod/own", "set dnsPolicy: ClusterFirst")
 
 			w.Kubectl(t, "-n", "kube-system", "create", "configmap", "coredns", "--from-literal=Corefile="+
 				".:53 {\nkubernetes cluster.local\nhosts {\n192.0.2.7 host.minato.internal\nfallthrough\n}\n}")

@@ -13,13 +13,15 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
 // untilShows waits until a line of shell prints a text.
 func untilShows(t *testing.T, w *world.World, line, want string) {
 	t.Helper()
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if out := w.Shell("/", line).Output(); !strings.Contains(out, want) {
 			return fmt.Errorf("%s does not show %q:\n%s", line, want, out)
 		}
@@ -28,10 +30,10 @@ func untilShows(t *testing.T, w *world.World, line, want string) {
 }
 
 func TestAHostNodeWaitsForTheLANAndReportsAnotherSubnet(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	h := startHome(t, []string{"nginx"}, func(machine netns.NS) {
-		netnstest.Run(t, machine, "sh", "-ec", "ip link add docker0 up type bridge; ip address add 172.17.0.1/16 dev docker0")
+		netnstest.Shell(t, machine, "ip link add docker0 up type bridge; ip address add 172.17.0.1/16 dev docker0")
 	}, "--lb-range", "192.168.3.110-192.168.3.119")
 	w := h.w
 	back := moveTo(homeMachine)
@@ -39,18 +41,18 @@ func TestAHostNodeWaitsForTheLANAndReportsAnotherSubnet(t *testing.T) {
 	w.Must(t, "sh", "-ec", "k run web --image=nginx --port=80; k expose pod web --type=LoadBalancer; "+
 		"k create ingress web --rule='/*=web:80'")
 	served := func() error { return h.onLaptop("http://192.168.3.110")().Err }
-	world.Eventually(t, podTime, served)
+	poll.OKWithin(t, podTime, served)
 
 	w.Must(t, "sh", "-ec", loseAddress)
-	untilShows(t, w, "minato status || echo", "eth0 has no IPv4 address")
+	untilShows(t, w, "minato status -v || echo", "eth0 has no IPv4 address")
 	w.Must(t, "sh", "-ec", back)
-	world.Eventually(t, podTime, served)
+	poll.OKWithin(t, podTime, served)
 
 	w.Must(t, "sh", "-ec", loseAddress+"; ip address add 192.168.7.5/24 dev eth0")
 	const outside = "192.168.3.110 is outside the nodes' network 192.168.7.0/24"
 	untilShows(t, w, "k describe service web", outside)
-	untilShows(t, w, `out=$(minato status) || echo "$out"`, outside)
-	untilShows(t, w, `out=$(minato explain 192.168.3.110:80 --from lan) || echo "$out"`, outside)
+	untilShows(t, w, `out=$(minato status -v) || echo "$out"`, outside)
+	untilShows(t, w, `out=$(minato explain -v 192.168.3.110:80 --from lan) || echo "$out"`, outside)
 	untilShows(t, w, "k get ingress web", "192.168.7.5")
 
 	w.Kill(t)
@@ -62,7 +64,7 @@ func TestAHostNodeWaitsForTheLANAndReportsAnotherSubnet(t *testing.T) {
 	if r := <-started; r.Err != nil {
 		t.Fatal(r.Output())
 	}
-	world.Eventually(t, podTime, served)
+	poll.OKWithin(t, podTime, served)
 	untilShows(t, w, "minato status && echo all is well", "all is well")
 }
 
@@ -91,7 +93,7 @@ func TestAProxyInTheEnvironmentAndAHostPort(t *testing.T) {
 			"image":"nginx","ports":[{"containerPort":80,"hostPort":80}]}]}}'`)
 	untilShows(t, w, "k exec web -- nginx -v && k logs web && k get --raw /api/v1/namespaces/default/pods/web/proxy/",
 		"Welcome to nginx")
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if pulls.Load() == 0 {
 			return fmt.Errorf("containerd does not pull through the proxy")
 		}
@@ -110,7 +112,7 @@ func TestAProxyInTheEnvironmentAndAHostPort(t *testing.T) {
 	untilShows(t, w, front, "[node1 node2]")
 	address := w.Kubectl(t, "get", "ingress", "web", "-o", "jsonpath={.status.loadBalancer.ingress[0].ip}")
 	for _, node := range []string{"node1", "node2"} {
-		world.Eventually(t, netTime, func() error {
+		poll.OKWithin(t, netTime, func() error {
 			for range 20 {
 				out := w.OnNode(node, "curl", "-sI", "http://"+net.JoinHostPort(strings.TrimSpace(address), "80")).Output()
 				if !strings.Contains(out, "Server: minato") {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -48,7 +49,7 @@ func TestAddressesComeFromMetalLBsCustomResources(t *testing.T) {
 		t.Fatal(r.Output())
 	}
 	w.Kubectl(t, "-n", "shop", "create", "service", "loadbalancer", "other", "--tcp=80")
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		r := w.OnLAN("curl", "-sS", "-m", "3", "-o", "/dev/null", "-w", "%{http_code}", "http://172.30.0.210")
 		if r.Stdout != "200" {
 			return fmt.Errorf("%v %s", r.Err, r.Output())
@@ -57,9 +58,9 @@ func TestAddressesComeFromMetalLBsCustomResources(t *testing.T) {
 	})
 	for command, want := range map[string][]string{
 		"minato show announcements":                    {"172.30.0.210   node3 ", "node1: no L2Advertisement selects the node"},
-		"minato explain 172.30.0.210:80 --from lan":    {"node3 announces 172.30.0.210 on the LAN (pool office)"},
+		"minato explain -v 172.30.0.210:80 --from lan": {"node3 announces 172.30.0.210 on the LAN (pool office)"},
 		"minato show addresses":                        {"the IPAddressPools", `pool "office" does not serve namespace shop`},
-		"minato status":                                {`pool "office" does not serve namespace shop`},
+		"minato status -v":                             {`pool "office" does not serve namespace shop`},
 		"kubectl -n metallb-system get ipaddresspools": {`office   true          ["172.30.0.210-172.30.0.219"]   1          9`},
 	} {
 		r := w.Shell("/", command)
@@ -72,7 +73,7 @@ func TestAddressesComeFromMetalLBsCustomResources(t *testing.T) {
 	}
 	wantEvent(t, w, "Service/other", []string{"AllocationFailed", `pool "office" does not serve namespace shop`})
 	w.Kubectl(t, "label", "node", "node3", "lan-")
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if r := w.Shell("/", "minato show announcements"); !strings.Contains(r.Output(), "172.30.0.210   <none>") {
 			return fmt.Errorf("still announced:\n%s", r.Output())
 		}

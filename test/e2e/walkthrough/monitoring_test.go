@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/prometheus"
 	"minato/test/kit/world"
 )
@@ -42,7 +43,7 @@ func TestPrometheusAlertsOnFailingTrafficAndAnswersEveryPanel(t *testing.T) {
 	// await sends traffic until a query has a result. Most of it imitates a scanner.
 	await := func(query string) {
 		t.Helper()
-		world.Eventually(t, podTime, func() error {
+		poll.OKWithin(t, podTime, func() error {
 			if len(server.Query(t, query)) > 0 {
 				return nil
 			}

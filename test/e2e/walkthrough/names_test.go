@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -91,7 +92,7 @@ func (e exposed) wantEndpoints(t *testing.T, all []pod) {
 		want = append(want, world.At(p.IP.String(), 80))
 	}
 	slices.Sort(want)
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		out := e.s.shell(t, e.w, "kubectl get ep nginx")
 		row := regexp.MustCompile(`(?m)^nginx\s+(\S+)\s+\S+$`).FindStringSubmatch(out)
 		if row == nil {
@@ -163,7 +164,7 @@ func (e exposed) scale(t *testing.T) {
 	total := 0
 	for _, p := range all {
 		var served int
-		world.Eventually(t, netTime, func() error {
+		poll.OKWithin(t, netTime, func() error {
 			if served = strings.Count(e.w.Kubectl(t, "logs", p.Name), "GET /?"+mark); served == 0 {
 				return fmt.Errorf("the log of %s has no request", p.Name)
 			}
@@ -186,7 +187,7 @@ func (e exposed) headless(t *testing.T) {
 	e.s.shell(t, e.w, exposeHeadless)
 	e.wantEndpoints(t, all)
 	term := e.debugger(t)
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		out := term.Do(t, e.s.line(t, "nslookup nginx"))
 		if diff := cmp.Diff(podIPs(all), lookedUp(out)); diff != "" {
 			return fmt.Errorf("addresses of nginx (-want +got):\n%s\n%s", diff, out)

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -74,7 +76,7 @@ func (w tenants) balancerIP(namespace, name string) string {
 // awaitPage waits until a client gets a page. node is empty for a client on the LAN.
 func (w tenants) awaitPage(node, at, want string) {
 	w.t.Helper()
-	world.Eventually(w.t, netTime, func() error {
+	poll.OKWithin(w.t, netTime, func() error {
 		curl := []string{"curl", "-sS", "-m", "2", at}
 		var r world.Result
 		if node == "" {
@@ -115,12 +117,12 @@ func TestANodePortAndAnExternalIPOfTwoNamespaces(t *testing.T) {
 
 		clusterIP := w.Kubectl(t, "get", "--namespace=shop", "service", name, "-o", "jsonpath={.spec.clusterIP}:{..port}")
 		w.awaitPage("node1", clusterIP, "shop")
-		w.await("explain "+name+".shop --from deploy/web --namespace blog", "verdict +delivered")
+		w.await("explain -v "+name+".shop --from deploy/web --namespace blog", "verdict +delivered")
 
-		w.await("status", taken)
-		w.await("explain "+contested+" --from lan", "verdict +delivered.*blog/"+name+".*"+taken)
-		w.await("flows", "blog/"+name+" +"+regexp.QuoteMeta(contested))
-		if flows := w.Verb("flows", "--namespace", "shop", "svc/"+name).Output(); strings.Contains(flows, contested) {
+		w.await("status -v", taken)
+		w.await("explain -v "+contested+" --from lan", "verdict +delivered.*blog/"+name+".*"+taken)
+		w.await("flows -v", "blog/"+name+" +"+regexp.QuoteMeta(contested))
+		if flows := w.Verb("flows", "-v", "--namespace", "shop", "svc/"+name).Output(); strings.Contains(flows, contested) {
 			t.Errorf("the loser has flows at the contested address:\n%s", flows)
 		}
 	}
@@ -149,7 +151,7 @@ func TestTwoNamespacesWithOneSharingKey(t *testing.T) {
 	dark := "port 81/tcp gets no traffic at " + regexp.QuoteMeta(shared) + ", because node1 announces"
 	w.await("kubectl get events --namespace shop", "NoTraffic +service/web +"+dark)
 	w.await("explain --all --namespace shop", "shop/web.*"+strings.ReplaceAll(dark, " ", `\s+`))
-	w.await("explain "+shared+":81 --from lan", `verdict +dropped.*older\s+Service\s+blog/web`)
+	w.await("explain -v "+shared+":81 --from lan", `verdict +dropped.*older\s+Service\s+blog/web`)
 	w.awaitPage("", shared+":80", "blog")
 
 	// Direct server return serves both.
@@ -158,7 +160,7 @@ func TestTwoNamespacesWithOneSharingKey(t *testing.T) {
 	}
 	w.awaitPage("", shared+":81", "shop")
 	w.awaitPage("", shared+":80", "blog")
-	w.await("explain "+shared+":81 --from lan", `verdict +delivered.*node2 \(100%\)`)
+	w.await("explain -v "+shared+":81 --from lan", `verdict +delivered.*node2 \(100%\)`)
 
 	// So it does from a node without a pod.
 	w.Kubectl(t, "label", "node", "node3", "edge=")
@@ -168,7 +170,7 @@ func TestTwoNamespacesWithOneSharingKey(t *testing.T) {
 	w.await("show announcements", regexp.QuoteMeta(shared)+" +node3 +edge")
 	w.awaitPage("", shared+":81", "shop")
 	w.awaitPage("", shared+":80", "blog")
-	w.await("explain "+shared+":80 --from lan --probe", `verdict +delivered.*node3.*node1 \(100%\)`)
+	w.await("explain -v "+shared+":80 --from lan --probe", `verdict +delivered.*node3.*node1 \(100%\)`)
 	for _, command := range []string{"explain --all --namespace shop", "status", "diff"} {
 		commandsOf(t, w.World)(command)
 	}
@@ -182,7 +184,7 @@ const edgePool = `
  spec: {nodeSelectors: [{matchLabels: {edge: ""}}]}}`
 
 func TestConnectionsSurviveWhenTheirIPMovesToANewNode(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	w := startTenants(t)
 	var ask []func() error
 	for i := range 12 { // enough for the hash to choose the new node for some

@@ -18,6 +18,8 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -41,7 +43,7 @@ END`
 
 // What becomes of a Service when a node goes, in each way in which it can, and when it is back.
 func TestNodesFail(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	w := world.Start(t, world.Config{Images: []string{"nginx"}})
 	if r := w.Shell("/", everywhere); r.Err != nil {
 		t.Fatalf("%v\n%s", r.Err, r.Output())
@@ -103,7 +105,7 @@ func (f failing) others() []string {
 // serves waits until the Service has its endpoints on exactly these nodes, and answers by every kind of address.
 func (f failing) serves(t *testing.T, nodes ...string) {
 	t.Helper()
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		out := f.w.Kubectl(t, "get", "endpointslices", "-l", "kubernetes.io/service-name=web", "-o",
 			`jsonpath={range .items[*].endpoints[?(@.conditions.ready==true)]}{.nodeName} {end}`)
 		have := strings.Fields(out)
@@ -119,7 +121,7 @@ func (f failing) serves(t *testing.T, nodes ...string) {
 	}
 	clusterIP := f.w.Kubectl(t, "get", "service", "web", "-o", "jsonpath={.spec.clusterIP}")
 	// A node that is just gone is still chosen until every node has applied its going.
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		for range 5 {
 			for _, a := range addresses {
 				if r := f.w.OnLAN("curl", "-sf", "-o", "/dev/null", "-m", "2", "http://"+a); r.Err != nil {
@@ -168,7 +170,7 @@ func (f failing) address(node string) string {
 // shows waits for a word about the node in `minato node list`.
 func (f failing) shows(t *testing.T, want string) {
 	t.Helper()
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		for line := range strings.Lines(f.w.Verb("node", "list").Stdout) {
 			if strings.HasPrefix(line, f.node+" ") && strings.Contains(line, "   "+want+"   ") {
 				return nil
@@ -181,7 +183,7 @@ func (f failing) shows(t *testing.T, want string) {
 // moves waits until the address is announced by another node.
 func (f failing) moves(t *testing.T) {
 	t.Helper()
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if got := f.announcer(t); got == f.node || got == "<none>" {
 			return fmt.Errorf("announced by %s", got)
 		}
@@ -194,7 +196,7 @@ func (f failing) recovers(t *testing.T) {
 	t.Helper()
 	f.shows(t, "Ready")
 	f.serves(t, "node1", "node2", "node3")
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if got := f.announcer(t); got != f.node {
 			return fmt.Errorf("announced by %s, before by %s", got, f.node)
 		}

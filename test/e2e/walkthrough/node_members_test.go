@@ -18,6 +18,8 @@ import (
 	"minato/internal/run/instance"
 	"minato/internal/sys/netns"
 	"minato/test/kit/load"
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -124,10 +126,10 @@ func leavesNothing(t *testing.T, w *world.World, node string, remove func()) {
 }
 
 func TestANodeIsAddedAndAnotherRemovedUnderTraffic(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	w := world.Start(t, world.Config{Images: []string{"nginx", "busybox"}, Up: []string{"--ip-family", "dual"}})
 	w.Kubectl(t, "create", "namespace", "shop")
-	world.Eventually(t, netTime, func() error { return w.Verb("kubectl", "-n", "shop", "get", "sa", "default").Err })
+	poll.OKWithin(t, netTime, func() error { return w.Verb("kubectl", "-n", "shop", "get", "sa", "default").Err })
 	services := []string{"web", "daemon", "local", "six"}
 	yaml := shopOnThreeNodes + "---\n" + podOn("node1", "stranger", "")
 	for i, spec := range []string{"selector: {app: web}", "selector: {app: daemon}",
@@ -160,7 +162,7 @@ func TestANodeIsAddedAndAnotherRemovedUnderTraffic(t *testing.T) {
 	serves := func() {
 		t.Helper()
 		for address, from := range ways() {
-			world.Eventually(t, netTime, func() error { _, err := from.Fetch(address); return err })
+			poll.OKWithin(t, netTime, func() error { _, err := from.Fetch(address); return err })
 		}
 		stranger := load.Source{NS: w.PodNetns(t, "shop", "stranger")}
 		if _, err := stranger.Fetch(clusterIP); err == nil {
@@ -203,7 +205,7 @@ func TestANodeIsAddedAndAnotherRemovedUnderTraffic(t *testing.T) {
 		t.Errorf("up says nothing about its flag:\n%s", out)
 	}
 	wantNodes(t, w, nodes)
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if running := w.Sandboxes(t); len(running) != 8 {
 			return fmt.Errorf("only these pods run: %v", running)
 		}
@@ -216,7 +218,7 @@ func TestANodeIsAddedAndAnotherRemovedUnderTraffic(t *testing.T) {
 func TestRemovingANodeLosesNoData(t *testing.T) {
 	t.Parallel()
 	w := world.Start(t, world.Config{Images: []string{"busybox"}, Up: []string{"--nodes", "2"}, IPv4: "it names ranges"})
-	world.Eventually(t, netTime, func() error { return w.Verb("kubectl", "get", "serviceaccount", "default").Err })
+	poll.OKWithin(t, netTime, func() error { return w.Verb("kubectl", "get", "serviceaccount", "default").Err })
 	createAll(t, w, "default", podOn("node1", "db", "volumes: [{name: d, persistentVolumeClaim: {claimName: data}}]")+
 		podOn("node1", "scratch", "volumes: [{name: d, emptyDir: {}}]")+podOn("node1", "bare", "")+
 		"{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], "+
@@ -278,7 +280,7 @@ func TestRemovingANodeLosesNoData(t *testing.T) {
 
 // systemd and the first process of a container see the same as a terminal.
 func TestAProcessInTheForegroundKeepsTheClusterWhenItsNodesChange(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "1"}})
 	mustVerb(t, w, "down")
@@ -325,7 +327,7 @@ func TestAReplacementKeepsTheLogLevelAndThePortsOfAPausedNode(t *testing.T) {
 		}
 		return nil
 	}
-	world.Eventually(t, netTime, askPausedNode)
+	poll.OKWithin(t, netTime, askPausedNode)
 
 	mustVerb(t, w, "node", "pause-agent", "node2")
 	mustVerb(t, w, "up", "--detach", "--replace")
@@ -348,7 +350,7 @@ func TestANodeThatIsOnlyAnObjectGetsNoTraffic(t *testing.T) {
 	w.Kubectl(t, "rollout", "status", "deployment/web", "--timeout=90s")
 	createAll(t, w, "default", "{apiVersion: v1, kind: Node, metadata: {name: fake}}")
 	var shown string
-	world.Eventually(t, netTime, func() error { // renews the status, as a simulator does
+	poll.OKWithin(t, netTime, func() error { // renews the status, as a simulator does
 		w.Kubectl(t, "patch", "node", "fake", "--subresource=status", "-p", `{"status": {"conditions": [{"type": "Ready",
 			"status": "True"}], "addresses": [{"type": "InternalIP", "address": "172.30.0.99"}]}}`)
 		shown = mustVerb(t, w, "show", "announcements", "-o", "json")
@@ -362,7 +364,7 @@ func TestANodeThatIsOnlyAnObjectGetsNoTraffic(t *testing.T) {
 	}
 	addrs := regexp.MustCompile(`172\.30\.0\.2\d\d`).FindAllString(shown, -1)
 	for _, addr := range slices.Compact(addrs) {
-		world.Eventually(t, netTime, func() error { _, err := load.Source{NS: w.Host}.Fetch(addr + ":80"); return err })
+		poll.OKWithin(t, netTime, func() error { _, err := load.Source{NS: w.Host}.Fetch(addr + ":80"); return err })
 	}
 	if out := w.Kubectl(t, "get", "endpointslices,ingress", "-A", "-o", "yaml"); strings.Contains(out, "172.30.0.99") {
 		t.Errorf("the Node is an endpoint:\n%s", out)
@@ -371,7 +373,7 @@ func TestANodeThatIsOnlyAnObjectGetsNoTraffic(t *testing.T) {
 	for to, want := range map[string]string{
 		"svc/web": "enters at node1", "svc/web0": "enters at node1", "172.30.0.99:30080": "fake is only an object",
 	} {
-		if out := w.Verb("explain", to, "--from", "lan").Output(); !strings.Contains(out, want) {
+		if out := w.Verb("explain", "-v", to, "--from", "lan").Output(); !strings.Contains(out, want) {
 			t.Errorf("explain %s does not say %q:\n%s", to, want, out)
 		}
 	}

@@ -14,6 +14,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -63,7 +65,7 @@ func TestC_NodePort(t *testing.T) {
 
 // The names of the nodes stay: the examples name them.
 func TestC_NodePortOverIPv6(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	testNodePort(t, world.Config{}, lan6)
 }
@@ -127,7 +129,7 @@ func (c balanced) wantEndpoints(t *testing.T, all []pod) string {
 	}
 	slices.Sort(want)
 	var out string
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		out = c.s.shell(t, c.w, "kubectl describe service test-service")
 		row := regexp.MustCompile(`(?m)^Endpoints:\s+(\S*)$`).FindStringSubmatch(out)
 		if row == nil {
@@ -169,7 +171,7 @@ func (c balanced) balance(t *testing.T, leftOut ...string) {
 		t.Fatalf("%d upstreams, want %d:\n%s", n, 2-len(leftOut), text)
 	}
 	c.w.Daemon(t, c.root, "/usr/sbin/nginx", "-c", "/etc/nginx/lan.conf")
-	world.Eventually(t, netTime, func() error { _, err := c.ask(); return err })
+	poll.OKWithin(t, netTime, func() error { _, err := c.ask(); return err })
 }
 
 // reply is what the balancer gives: which pod, and the names of the nodes that it asked for it, the last with success.
@@ -276,7 +278,7 @@ func (c balanced) sourceFor(t *testing.T, p pod) string {
 
 func (c balanced) explained(t *testing.T) {
 	all := c.pods(t)
-	r := c.w.Shell("/", "minato explain "+c.lan.at(node11)+" --from lan")
+	r := c.w.Shell("/", "minato explain -v "+c.lan.at(node11)+" --from lan")
 	if r.Err != nil {
 		t.Fatalf("explain: %v\n%s", r.Err, r.Output())
 	}
@@ -323,7 +325,7 @@ func (c balanced) labelPod(t *testing.T) {
 	c.w.Kubectl(t, "label", "pod", "web-12", "app=hogehoge", "--overwrite")
 	c.wantEndpoints(t, slices.DeleteFunc(slices.Clone(all), func(p pod) bool { return p.Name == "web-12" }))
 	c.balance(t)
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if pods, _ := c.askMany(t, 10); pods["web-12"] > 0 {
 			return fmt.Errorf("web-12 still answers: %v", pods)
 		}
@@ -340,7 +342,7 @@ func (c balanced) labelPod(t *testing.T) {
 func (c balanced) local(t *testing.T) {
 	all := c.with(t, "test-service-local.yaml")
 	c.balance(t)
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		for range 10 {
 			if a, err := c.ask(); err != nil || a.nodes[len(a.nodes)-1] != "192.168.0."+strings.TrimPrefix(a.pod, "web-") {
 				return fmt.Errorf("%v answers (%v)", a, err)
@@ -357,7 +359,7 @@ func (c balanced) local(t *testing.T) {
 			}
 		}
 		at := slices.IndexFunc(all, func(p pod) bool { return p.Node == node })
-		world.Eventually(t, netTime, func() error {
+		poll.OKWithin(t, netTime, func() error {
 			log := c.w.Kubectl(t, "logs", all[at].Name)
 			if !regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(c.lan.host) + ` - .*` + mark).MatchString(log) {
 				return fmt.Errorf("%s has not seen %s, the client's own address:\n%s", all[at].Name, c.lan.host, log)
@@ -373,13 +375,13 @@ func (c balanced) takenOut(t *testing.T) {
 	c.w.Kubectl(t, "label", "pod", "web-12", "app=hogehoge", "--overwrite")
 	c.wantEndpoints(t, slices.DeleteFunc(slices.Clone(all), func(p pod) bool { return p.Name == "web-12" }))
 	const curlTimedOut = 28
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if r := c.w.OnLAN("curl", "-s", "-m", "1", "http://"+c.lan.at(node12)+"/who"); r.Code() != curlTimedOut {
 			return fmt.Errorf("the node without a pod is to be silent: %q (%v)", r.Output(), r.Err)
 		}
 		return nil
 	})
-	r := c.w.Shell("/", "minato explain "+c.lan.at(node12)+" --from lan")
+	r := c.w.Shell("/", "minato explain -v "+c.lan.at(node12)+" --from lan")
 	const exitDropped = 4
 	if r.Code() != exitDropped {
 		t.Errorf("explain: %v, want exit code %d\n%s", r.Err, exitDropped, r.Output())

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -47,7 +48,7 @@ func TestLoadBalancersOutside(t *testing.T) {
 		return r.Stdout[i+1:], r.Output()
 	}
 	for i, want := range []string{"200", "503", "503"} {
-		world.Eventually(t, podTime, func() error {
+		poll.OKWithin(t, podTime, func() error {
 			if status, out := ask("http://" + world.At(nodes[i], port)); status != want ||
 				!strings.Contains(out, `"serviceProxyHealthy": true`) {
 				return fmt.Errorf("node%d answers %s, want %s:\n%s", i+1, status, want, out)
@@ -64,7 +65,7 @@ func TestLoadBalancersOutside(t *testing.T) {
 		t.Errorf("a port that %s does not have: %v\n%s", addr, r.Err, r.Output())
 	}
 	w.Kubectl(t, "delete", "service", "local")
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if status, out := ask("http://" + world.At(nodes[0], port)); status != "000" {
 			return fmt.Errorf("still answered: %s", out)
 		}

@@ -17,6 +17,7 @@ import (
 
 	certificatesv1 "k8s.io/api/certificates/v1"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -31,7 +32,7 @@ const podWithCertificates = `
 // signPod answers the one PodCertificateRequest, and returns the certificate.
 func signPod(t *testing.T, w *world.World) string {
 	var all certificatesv1.PodCertificateRequestList
-	world.Eventually(t, time.Minute, func() error {
+	poll.OK(t, func() error {
 		if json.Unmarshal([]byte(w.Kubectl(t, "get", "podcertificaterequests", "-o=json")), &all); len(all.Items) != 1 {
 			return fmt.Errorf("there are %d requests", len(all.Items))
 		}

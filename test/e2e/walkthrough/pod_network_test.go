@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -173,7 +174,7 @@ func (n network) clusterIP(t *testing.T) {
 	wantRow(t, n.s.shell(t, n.w, "kubectl get service sample-clusterip"), "sample-clusterip", "ClusterIP",
 		regexp.QuoteMeta(ip), "<none>", "8080/TCP", `\S+`)
 	var out string
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		out = n.s.shell(t, n.w, "kubectl describe service sample-clusterip")
 		for _, p := range all {
 			if !strings.Contains(out, p.IP.String()+":80") {
@@ -190,7 +191,7 @@ func (n network) clusterIP(t *testing.T) {
 	}
 	n.s.shell(t, n.w, sayHostnames)
 	answered := map[string]bool{}
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		r := n.w.OnNode("raspi001", strings.Fields(n.s.line(t, "curl "+ip+":8080"))...)
 		name := strings.TrimSpace(r.Stdout)
 		if !slices.Contains(podNames(all), name) {
@@ -260,7 +261,7 @@ func (n network) policies(t *testing.T) {
 	resolv := func(name string) string {
 		t.Helper()
 		var out string
-		world.Eventually(t, podTime, func() error {
+		poll.OKWithin(t, podTime, func() error {
 			r := n.w.Shell("/", "kubectl exec "+name+" -- cat /etc/resolv.conf")
 			out = r.Stdout
 			return r.Err
@@ -283,7 +284,7 @@ func (n network) policies(t *testing.T) {
 func (n network) remove(t *testing.T) {
 	ip, all := n.service(t)
 	n.s.shell(t, n.w, "kubectl delete -f sample-deployment.yaml -f sample-clusterip.yaml")
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if out := n.w.Kubectl(t, "get", "pod,endpointslice", "-l", "app=sample-app", "-o", "name"); out != "" {
 			return fmt.Errorf("still there: %s", out)
 		}

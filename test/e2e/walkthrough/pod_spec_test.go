@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -141,7 +142,7 @@ done`).Output(), "\nnode_cpu_usage_seconds_total ", ":default may not get nodes/
 
 func (p spec) change(t *testing.T) {
 	p.w.Kubectl(t, "patch", "configmap", "settings", "-p", `{"data":{"color":"red"}}`)
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if got := p.in(t, "confined", "cat /all/deep/color"); got != "red" {
 			return fmt.Errorf("the file says %q", got)
 		}
@@ -164,7 +165,7 @@ func (p spec) free(t *testing.T) {
 
 func (p spec) hostPort(t *testing.T) {
 	node, addr := p.get(t, "free", "{.spec.nodeName}"), p.get(t, "free", "{.status.hostIP}")
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		answers := []world.Result{p.w.OnLAN("curl", "-s", "-m", "3", world.At(addr, 8088))}
 		if !world.OverIPv6() { // nothing leads from 127.0.0.1 to a pod without IPv4
 			for _, port := range []string{"8088", "8089"} {
@@ -196,7 +197,7 @@ func (p spec) full(t *testing.T) {
 // until waits until a path of a pod has a value.
 func (p spec) until(t *testing.T, pod, path, want string) {
 	t.Helper()
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if got := p.get(t, pod, path); strings.TrimSpace(got) != strings.TrimSpace(want) {
 			return fmt.Errorf("pod %s: got %q, want %q", pod, got, want)
 		}
@@ -211,7 +212,7 @@ func (p spec) refused(t *testing.T) {
 		"container has runAsNonRoot and image will run as root")
 	p.until(t, "unsafe", "{.status.phase} {.status.reason}", "Failed SysctlForbidden")
 	p.until(t, "stateful", waiting, "ContainerCreating")
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		events := p.w.Kubectl(t, "get", "events", "--field-selector", "involvedObject.name=stateful", "-o",
 			"custom-columns=:.reason,:.message")
 		if !strings.Contains(events,

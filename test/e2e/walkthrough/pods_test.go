@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -29,7 +30,7 @@ type pod struct {
 // readyPods waits until a selector has n pods, all ready. Each must run by the word of the container runtime, too.
 func readyPods(t *testing.T, w *world.World, namespace, selector string, n int) []pod {
 	t.Helper()
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		out := w.Kubectl(t, "get", "pods", "-n", namespace, "-l", selector, "--no-headers")
 		lines := strings.Split(strings.TrimSpace(out), "\n")
 		if len(lines) != n {
@@ -113,7 +114,7 @@ func wantText(t *testing.T, text string, parts ...string) {
 func wantAll(t *testing.T, all []pod, ask func() world.Result) {
 	t.Helper()
 	answered := map[string]bool{}
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		r := ask()
 		name := strings.TrimSpace(r.Stdout)
 		if !slices.Contains(podNames(all), name) {

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -66,7 +67,7 @@ type guardedShop struct {
 func newGuardedShop(t *testing.T, c world.Config) guardedShop {
 	c.Images, c.Up = []string{"nginx", "busybox"}, append(c.Up, "--take-over-class", "nginx")
 	s := guardedShop{World: world.Start(t, c)}
-	world.Eventually(t, netTime, func() error { return s.Verb("kubectl", "get", "serviceaccount", "default").Err })
+	poll.OKWithin(t, netTime, func() error { return s.Verb("kubectl", "get", "serviceaccount", "default").Err })
 	s.Kubectl(t, "run", "web", "--image=nginx", "--port=80", "--expose")
 	createAll(t, s.World, "default", shellPod("client", "sleep 1d"))
 	s.Kubectl(t, "create", "ingress", "web", "--class=nginx", "--rule=/*=web:80")
@@ -87,7 +88,7 @@ func shellPod(name, script string) string {
 func (s guardedShop) await(t *testing.T, open ...string) {
 	t.Helper()
 	want := strings.Join(open, " ")
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		got := strings.Fields(s.Verb("kubectl", "exec", "client", "--", "sh", "-c", fmt.Sprintf(
 			"get() { timeout 1 wget -qO/dev/null $1; }; if get web; then echo name; elif get %s; then echo address; fi",
 			world.InURL(s.server))).Stdout)
@@ -117,7 +118,7 @@ func (s guardedShop) usualPolicies(t *testing.T) {
 	applyPolicy(t, s.World, "default", "dns", allowDNS)
 	applyPolicy(t, s.World, "default", "nginx", allowNginx)
 	s.await(t, "name", "proxy")
-	wantText(t, mustVerb(t, s.World, "status"), "4 enforced")
+	wantText(t, mustVerb(t, s.World, "status", "-v"), "4 enforced")
 	mustVerb(t, s.World, "diff")
 	mustVerb(t, s.World, "explain", "--all", "-n", "default")
 }
@@ -138,7 +139,7 @@ func TestNetworkPoliciesAreEnforcedAndExplained(t *testing.T) {
 		applyPolicy(t, s.World, "default", "large", "{ingress: [{ports: ["+strings.Join(ports, ", ")+"]}]}")
 		wantEvent(t, s.World, "NetworkPolicy/large", []string{"PolicyTooLarge", "20000 elements"})
 		s.await(t, "name")
-		wantText(t, s.Verb("explain", "http://"+world.InURL(s.nodes[0]), "--from", "lan").Output(),
+		wantText(t, s.Verb("explain", "-v", "http://"+world.InURL(s.nodes[0]), "--from", "lan").Output(),
 			"refused", "default/large grants nothing")
 		s.Kubectl(t, "delete", "networkpolicy", "large")
 	})
@@ -152,9 +153,9 @@ func (s guardedShop) eagerPods(t *testing.T) {
 				map[string]int{"refused": 2, "welcome": 60}[name], world.InURL(s.server), name))
 		}
 		s.Kubectl(t, "create", "namespace", name)
-		world.Eventually(t, netTime, func() error { return s.Verb("kubectl", "get", "-n", name, "sa", "default").Err })
+		poll.OKWithin(t, netTime, func() error { return s.Verb("kubectl", "get", "-n", name, "sa", "default").Err })
 		createAll(t, s.World, name, policies)
-		world.Eventually(t, podTime*8, func() error {
+		poll.OKWithin(t, podTime*8, func() error {
 			phases := s.Kubectl(t, "get", "pods", "-n", name, "-o", "jsonpath={.items[*].status.phase}")
 			if strings.Contains(phases, "Pending") || strings.Contains(phases, "Running") {
 				return fmt.Errorf("the pods are %s", phases)
@@ -166,12 +167,12 @@ func (s guardedShop) eagerPods(t *testing.T) {
   podSelector: {matchExpressions: [{key: run, operator: In, values: [refused, welcome]}]}}]}]}`)
 	denials := func() int {
 		return len(regexp.MustCompile(`denied .*(deny-guests|default/guests|pod that is gone)`).
-			FindAllString(mustVerb(t, s.World, "flows", "web"), -1))
+			FindAllString(mustVerb(t, s.World, "flows", "-v", "web"), -1))
 	}
 	before := denials()
 	start("welcome", policyYAML("deny-guests", denyAll)+policyYAML("out", "{policyTypes: [Egress], egress: [{ports: [{port: 80}]}]}"))
 	if n := denials() - before; n != 0 {
-		t.Errorf("%d allowed pods had packets denied:\n%s", n, mustVerb(t, s.World, "flows", "web"))
+		t.Errorf("%d allowed pods had packets denied:\n%s", n, mustVerb(t, s.World, "flows", "-v", "web"))
 	}
 	start("refused", policyYAML("deny-guests", denyAll))
 	log := s.Kubectl(t, "logs", "web")
@@ -190,13 +191,13 @@ func (s guardedShop) denials(t *testing.T) {
 	url := "http://" + world.InURL(s.nodes[0])
 	why := []string{"refused", "ingress from the proxy of node1 to pod default/web at 80/tcp",
 		"for NetworkPolicies, the proxy is a pod with app.kubernetes.io/name=minato-ingress"}
-	own := s.Verb("explain", url, "--from", "lan").Output()
+	own := s.Verb("explain", "-v", url, "--from", "lan").Output()
 	wantText(t, own, append(why, "the kernel has counted")...)
 	wantText(t, s.Verb("explain", "--all").Output(), "the proxy may not connect to port 80 of the pods of Service default/web")
 	if strings.Contains(own, "this is assumed") {
 		t.Errorf("explain has doubts about minato itself:\n%s", own)
 	}
-	wantText(t, s.Shell("/", "minato explain "+url+" --from node/node1 --kubeconfig "+s.Kubeconfig()).Output(), why...)
+	wantText(t, s.Shell("/", "minato explain -v "+url+" --from node/node1 --kubeconfig "+s.Kubeconfig()).Output(), why...)
 	wantText(t, s.OnLAN("curl", "-fsS", "http://"+world.At(s.nodes[0], 10249)+"/metrics").Stdout,
 		`minato_network_policies{state="enforce"} 7`, `minato_network_policy_denied_packets_total{direction="ingress"}`)
 }
@@ -207,7 +208,7 @@ func (s guardedShop) staticPod(t *testing.T) {
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(dir+"/pod.yaml", []byte("---\n"+pod), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if r := s.Verb("kubectl", "logs", "static-node2"); !strings.Contains(r.Stdout, "served") {
 			return errors.New(r.Output())
 		}
@@ -239,10 +240,10 @@ func (s guardedShop) modes(t *testing.T) {
 	const cure = "minato up --replace --network-policy enforce"
 	wantText(t, mustVerb(t, s.World, "up", "--detach", "--replace"), "only audited", cure)
 	s.await(t, "name", "proxy")
-	wantText(t, mustVerb(t, s.World, "status"), "only audited", cure)
-	wantText(t, mustVerb(t, s.World, "flows"), "ingress would be denied by")
+	wantText(t, mustVerb(t, s.World, "status", "-v"), "only audited", cure)
+	wantText(t, mustVerb(t, s.World, "flows", "-v"), "ingress would be denied by")
 	wantText(t, applyPolicy(t, s.World, "default", "more", denyAll), "Warning", cure)
-	wantText(t, mustVerb(t, s.World, "explain", "http://"+world.InURL(s.nodes[0]), "--from", "lan"),
+	wantText(t, mustVerb(t, s.World, "explain", "-v", "http://"+world.InURL(s.nodes[0]), "--from", "lan"),
 		"this cluster has --network-policy audit")
 	wantText(t, mustVerb(t, s.World, "up", "--detach", "--replace", "--network-policy", "off"), "turned off", cure)
 	if tables := s.OnNode("node1", "nft", "list", "tables").Stdout; strings.Contains(tables, "policy") {

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"minato/internal/inspect/explain"
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -16,8 +18,8 @@ import (
 func (s guardedShop) awaitAnswer(t *testing.T, question string, texts ...string) {
 	t.Helper()
 	for _, through := range [][]string{nil, {"--kubeconfig", s.Kubeconfig()}} {
-		world.Eventually(t, netTime, func() error {
-			out := s.Verb(append(strings.Fields("explain "+question), through...)...).Output()
+		poll.OKWithin(t, netTime, func() error {
+			out := s.Verb(append(strings.Fields("explain -v "+question), through...)...).Output()
 			for _, text := range texts {
 				if !strings.Contains(out, text) {
 					return fmt.Errorf("explain %s %s lacks %q:\n%s", question, through, text, out)
@@ -43,7 +45,7 @@ func (s guardedShop) applyFix(t *testing.T, question string) explain.PolicyRepor
 // reaches waits until the client gets an answer from a URL, or none.
 func (s guardedShop) reaches(t *testing.T, url string, want bool) {
 	t.Helper()
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if r := s.Verb("kubectl", "exec", "client", "--", "timeout", "2", "wget", "-qO-", url); (r.Err == nil) != want {
 			return fmt.Errorf("%s: %v", url, r.Err)
 		}
@@ -52,7 +54,7 @@ func (s guardedShop) reaches(t *testing.T, url string, want bool) {
 }
 
 func TestExplainFindsOutagesOfPoliciesAndItsFixesAreNarrow(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newGuardedShop(t, world.Config{Up: []string{"--nodes", "2"}})
 	front := "http://" + world.InURL(s.nodes[1])
@@ -107,7 +109,7 @@ func TestExplainFindsOutagesOfPoliciesAndItsFixesAreNarrow(t *testing.T) {
 			t.Fatalf("%+v", fix)
 		}
 		s.Kubectl(t, "patch", "service/db", "-p", `{"spec": {"externalTrafficPolicy": "Local"}}`)
-		world.Eventually(t, netTime, func() error { return s.OnLAN("curl", "-fsS", "-m", "1", at).Err })
+		poll.OKWithin(t, netTime, func() error { return s.OnLAN("curl", "-fsS", "-m", "1", at).Err })
 		s.reaches(t, at, false)
 		s.awaitAnswer(t, "--all", "0 broken, 0 warnings")
 	})
@@ -117,7 +119,7 @@ func TestExplainFindsOutagesOfPoliciesAndItsFixesAreNarrow(t *testing.T) {
 		for _, from := range []string{"", " --from pod/client"} {
 			s.awaitAnswer(t, front+from, "refused: the Ingress proxy answers with error 403", "admits only 192.0.2.0/24")
 		}
-		wantText(t, s.Verb("explain", front, "--from", "lan", "--probe").Output(), "refused: ", "do not let")
+		wantText(t, s.Verb("explain", "-v", front, "--from", "lan", "--probe").Output(), "refused: ", "do not let")
 	})
 	t.Run("the namespace of the context", func(t *testing.T) {
 		s.Kubectl(t, "config", "set-context", "--current", "--namespace=kube-system")

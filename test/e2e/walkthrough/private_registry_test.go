@@ -18,6 +18,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
 	"minato/internal/sys/netns"
+	"minato/test/kit/poll"
 	"minato/test/kit/recipe"
 	"minato/test/kit/world"
 )
@@ -41,7 +42,7 @@ func TestAPrivateRegistryIsAskedWithTheSecretOfThePod(t *testing.T) {
 			"sleep", "1000000")
 	}
 	sleeper("stranger", "busybox:1", "")
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		events := w.Kubectl(t, "get", "events", "--field-selector", "involvedObject.name=stranger,reason=Failed", "-o",
 			"custom-columns=:.message")
 		if !strings.Contains(events, "401 Unauthorized") {

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"minato/internal/inspect/explain"
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -59,7 +61,7 @@ func probedObjects() string {
 
 // TestProbe asks the same questions through the instance, and through its API as for any other cluster.
 func TestProbe(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "2"}, Images: []string{"busybox", "minato/pause"},
 		IPv4: "a program listens at 127.0.0.1"})
@@ -76,7 +78,7 @@ func TestProbe(t *testing.T) {
 		return world.At(world.Default().Node(1), field("service/"+service, ".spec.ports[0].nodePort"))
 	}
 	const client = " -n shop --from pod/shop/client"
-	world.Eventually(t, podTime, func() error { // the programs listen, and the nodes know all endpoints
+	poll.OKWithin(t, podTime, func() error { // the programs listen, and the nodes know all endpoints
 		for service, want := range map[string]int{"web": 2, "wrong": 2, "local": 1, "half": 2, "bare": 1} {
 			var r explain.Result
 			out := w.Shell(dir, "minato explain --probe -o json "+service+client)
@@ -89,7 +91,7 @@ func TestProbe(t *testing.T) {
 	})
 	cluster := " --probe-image busybox --kubeconfig " + w.Kubeconfig()
 	expect := func(line string, code int, want ...string) {
-		r := w.Shell(dir, "minato explain --probe "+line)
+		r := w.Shell(dir, "minato explain -v --probe "+line)
 		t.Logf("%s\n%s%s", line, r.Stderr, r.Stdout)
 		missing := slices.DeleteFunc(slices.Clone(want), func(s string) bool { return strings.Contains(r.Output(), s) })
 		if r.Code() != code || len(missing) > 0 {
@@ -134,8 +136,8 @@ func TestProbe(t *testing.T) {
 	w.Kubectl(t, "apply", "-f", unready)
 	for service, want := range map[string]string{"lost": "statuscode: 404", "crashing": "its log is: no database",
 		"idle": "scaled to 0 replicas"} {
-		world.Eventually(t, podTime, func() error {
-			if out := w.Shell(dir, "minato explain -n unready "+service).Output(); !strings.Contains(out, want) {
+		poll.OKWithin(t, podTime, func() error {
+			if out := w.Shell(dir, "minato explain -v -n unready "+service).Output(); !strings.Contains(out, want) {
 				return fmt.Errorf("no %q in\n%s", want, out)
 			}
 			return nil
@@ -186,7 +188,7 @@ func TestProbe(t *testing.T) {
 	if left := w.Shell(dir, pods).Stdout; r.Code() != 130 || strings.Contains(left, " .") {
 		t.Errorf("Ctrl-C gives the exit code %d and leaves %q:\n%s", r.Code(), left, r.Output())
 	}
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if left := w.Kubectl(t, "get", "pods", "-A", "-l", "minato.io/probe", "--field-selector", "spec.nodeName=node1",
 			"-o", "name"); left != "" {
 			return fmt.Errorf("pods are left: %s", left)

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/promises"
 	"minato/test/kit/world"
 )
@@ -26,7 +26,7 @@ func TestPromisesOfExitCodes(t *testing.T) {
 		today.Add("exit code of "+subject, fmt.Sprint(r.Code()))
 	}
 	var status world.Result
-	world.Eventually(t, time.Minute, func() error { status = w.Verb("status", "-o", "json"); return status.Err })
+	poll.OK(t, func() error { status = w.Verb("status", "-o", "json"); return status.Err })
 	add("status when healthy", `"healthy":true`, status)
 	add("diff when equal", "[]", w.Verb("diff", "-o", "json"))
 	minato := []string{w.Minato, "--name", w.Name, "--state-dir", w.StateDir}

@@ -14,6 +14,7 @@ import (
 	"minato/internal/sys/netns"
 	"minato/internal/sys/portforward"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -75,11 +76,11 @@ func TestPublishedPortsLeadToTheAPIAndToIngresses(t *testing.T) { // not paralle
 	l.kubectl(t, "create ingress shop --class=minato --rule='shop.localhost/*=shop:80'", "")
 	wantText(t, l.kubectl(t, "--server https://localhost:16443 get ingress", ""), "shop.localhost")
 	for _, url := range []string{"http://shop.localhost:18080", "https://shop.localhost:18443"} {
-		world.Eventually(t, podTime, func() error { return l.curl(url) })
+		poll.OKWithin(t, podTime, func() error { return l.curl(url) })
 	}
 	l.kubectl(t, "create ingress private --class=minato --rule='private.localhost/*=shop:80' "+
 		"--annotation=nginx.ingress.kubernetes.io/allowlist-source-range=172.16.0.0/12", "")
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if err := l.curl("http://private.localhost:18080"); !strings.Contains(fmt.Sprint(err), "403") {
 			return fmt.Errorf("a client outside the allowlist gets %v, want 403", err)
 		}

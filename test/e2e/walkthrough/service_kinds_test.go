@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -100,7 +101,7 @@ func (k kinds) nodePort(t *testing.T) {
 	sayWho(t, k.w, "default", "", all)
 	for n := range 3 {
 		node := world.At(world.Default().Node(n+1), port)
-		world.Eventually(t, netTime, func() error {
+		poll.OKWithin(t, netTime, func() error {
 			r := k.w.OnLAN("curl", "-s", "-m", "3", "http://"+node+"/who")
 			if !slices.Contains(podNames(all), strings.TrimSpace(r.Stdout)) {
 				return fmt.Errorf("%s answers %q (%v), want the name of a pod", node, r.Output(), r.Err)
@@ -122,7 +123,7 @@ func (k kinds) alpine(t *testing.T) (*world.Terminal, func()) {
 		if err != nil || !strings.Contains(out, `pod "alpine" deleted`) {
 			t.Errorf("leaving the shell: %v\n%s", err, out)
 		}
-		world.Eventually(t, podTime, func() error {
+		poll.OKWithin(t, podTime, func() error {
 			if slices.Contains(k.w.Sandboxes(t), "default/alpine") {
 				return fmt.Errorf("the container runtime still runs pod alpine")
 			}
@@ -220,7 +221,7 @@ func (k kinds) headless(t *testing.T) {
 	term, leave := k.alpine(t)
 	defer leave()
 	var out string
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		out = term.Do(t, k.s.line(t, "nslookup nginx-headless"))
 		if diff := cmp.Diff(podIPs(all), lookedUp(out)); diff != "" {
 			return fmt.Errorf("addresses of nginx-headless (-want +got):\n%s\n%s", diff, out)
@@ -233,7 +234,7 @@ func (k kinds) headless(t *testing.T) {
 func (k kinds) unready(t *testing.T) {
 	k.s.once(t, k.w, "kubectl apply -f not-ready.yaml")
 	var ip string
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		ip = k.w.Kubectl(t, "get", "pod", "never-ready", "-o", "jsonpath={.status.podIP}")
 		if ip == "" {
 			return fmt.Errorf("pod never-ready has no address")
@@ -242,7 +243,7 @@ func (k kinds) unready(t *testing.T) {
 	})
 	term, leave := k.alpine(t)
 	defer leave()
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if diff := cmp.Diff([]string{ip}, lookedUp(term.Do(t, "nslookup also-unready"))); diff != "" {
 			return fmt.Errorf("addresses of also-unready (-want +got):\n%s", diff)
 		}

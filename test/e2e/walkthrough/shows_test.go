@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -34,7 +34,7 @@ func TestClusterAroundTheArticles(t *testing.T) {
 type cluster struct{ w *world.World }
 
 func (c cluster) nodes(t *testing.T) {
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		out := c.w.Kubectl(t, "get", "nodes", "--no-headers")
 		if rows := regexp.MustCompile(`(?m)^node[123]\s+Ready\s`).FindAllString(out, -1); len(rows) != 3 {
 			return fmt.Errorf("not three nodes are ready:\n%s", out)
@@ -63,7 +63,7 @@ func (c cluster) kubectls(t *testing.T) {
 			}
 			run("exec", "life", "--", "bash", "-c",
 				"exec 3<>/dev/tcp/localhost/80; printf 'GET /logged HTTP/1.0\\r\\n\\r\\n' >&3; cat <&3")
-			world.Eventually(t, netTime, func() error {
+			poll.OKWithin(t, netTime, func() error {
 				if out := run("logs", "life"); !strings.Contains(out, "GET /logged") {
 					return fmt.Errorf("no request in the log:\n%s", out)
 				}
@@ -158,7 +158,7 @@ func (c cluster) server(t *testing.T, name string) (pod, string) {
 func (c cluster) peerOf(t *testing.T, server, mark string, ask func() world.Result) string {
 	t.Helper()
 	var peer string
-	world.Eventually(t, netTime, func() error {
+	poll.OKWithin(t, netTime, func() error {
 		if r := ask(); r.Err != nil {
 			return fmt.Errorf("no answer: %w: %s", r.Err, r.Output())
 		}
@@ -223,7 +223,7 @@ func (c cluster) repair(t *testing.T) {
 		}
 	}
 	repaired := func() {
-		world.Eventually(t, time.Minute, func() error {
+		poll.OK(t, func() error {
 			if r := diff(); r.Code() != 0 {
 				return fmt.Errorf("not repaired: %v\n%s", r.Err, r.Output())
 			}

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -39,7 +40,7 @@ func TestDownLetsPodsSaveTheirData(t *testing.T) {
 	s.prepare(t, "echo hook; exit 7")
 	s.w.Kill(t)
 	containerd := s.pid(t, "containerd/containerd.pid")
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if err := syscall.Kill(containerd, syscall.SIGKILL); err != syscall.ESRCH {
 			return fmt.Errorf("containerd has not ended: %v", err)
 		}
@@ -70,9 +71,9 @@ type savingPods struct {
 func (s savingPods) prepare(t *testing.T, hook string) {
 	t.Helper()
 	for _, started := range []string{"server", "sidecar", "saver"} {
-		world.Eventually(t, podTime, func() error { return os.Remove(filepath.Join(s.out, started)) })
+		poll.OKWithin(t, podTime, func() error { return os.Remove(filepath.Join(s.out, started)) })
 	}
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if r := s.w.Verb("kubectl", "exec", "saver", "--", "timeout", "5", "wget", "-qO-", "server"); r.Err != nil {
 			return errors.New(r.Output())
 		}

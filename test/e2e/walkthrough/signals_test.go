@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -93,7 +94,7 @@ func signalled(t *testing.T, w *world.World, argv []string, until string, signal
 
 // Whatever runs on ends with the signals that end programs, and in the same way as with the machine's own kubectl.
 func TestSignalsEndEveryCommand(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Images: []string{"busybox"}, Up: []string{"--nodes", "1"}})
 	file := filepath.Join(t.TempDir(), "objects.yaml")
@@ -154,7 +155,7 @@ func TestSignalsEndEveryVerb(t *testing.T) {
 	}
 	ends(t, "dashboard --url", "http://", false)
 	ends(t, "flows --watch", "SERVICE", false)
-	ends(t, "status --watch", "nftables", false)
+	ends(t, "status -v --watch", "nftables", false)
 	ends(t, "node exec node1 -- sh -c 'echo begun; exec sleep 1000'", "begun", false)
 	t.Run("tutorial", withIPv4(func(t *testing.T) { ends(t, "tutorial 1 --yes", "kubectl", true) }))
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -57,8 +58,8 @@ func TestAStallIsNoNodeFailure(t *testing.T) {
 
 func awaitStatus(t *testing.T, w *world.World, code int, text string) {
 	t.Helper()
-	world.Eventually(t, podTime, func() error {
-		if r := w.Verb("status"); r.Code() != code || !strings.Contains(r.Stdout, text) {
+	poll.OKWithin(t, podTime, func() error {
+		if r := w.Verb("status", "-v"); r.Code() != code || !strings.Contains(r.Stdout, text) {
 			return fmt.Errorf("status ends with %d, want %d and %q:\n%s", r.Code(), code, text, r.Output())
 		}
 		return nil

@@ -11,6 +11,7 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/dnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -54,7 +55,7 @@ pod.consul {
 	server := world.At(clusterIP(t, w, "kube-system", "kube-dns"), 53)
 	for _, node := range []string{"node1", "node2"} {
 		for _, name := range []string{"db.consul.", "db.tcp.consul.", "db.pod.consul."} {
-			world.Eventually(t, netTime, func() error { // until the node has the Corefile and the endpoints
+			poll.OKWithin(t, netTime, func() error { // until the node has the Corefile and the endpoints
 				got, err := askFrom(t, w.NodeNetns(node), server, name)
 				if want := "NOERROR | " + name + " 0 IN A 192.0.2.7"; got != want {
 					return fmt.Errorf("on %s: got %q (%v), want %q", node, got, err, want)

@@ -10,12 +10,14 @@ import (
 	"testing"
 
 	"minato/internal/text/layout"
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
 // TestExplainAndStatusFitATerminal asks in every way that explain answers, on a real terminal with 80 columns.
 func TestExplainAndStatusFitATerminal(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "2"}, Images: []string{"busybox"}})
 	file, err := filepath.Abs("testdata/terminal.yaml")
@@ -35,7 +37,7 @@ func TestExplainAndStatusFitATerminal(t *testing.T) {
 	)
 	expect := func(command string, patterns ...string) {
 		t.Helper()
-		world.Eventually(t, podTime, func() error { // until the nodes know the endpoints
+		poll.OKWithin(t, podTime, func() error { // until the nodes know the endpoints
 			screen := shell.Do(t, "minato "+command)
 			for _, p := range patterns {
 				pattern, absent := strings.CutPrefix(p, "!")
@@ -63,7 +65,8 @@ func TestExplainAndStatusFitATerminal(t *testing.T) {
 	expect("show frontends kube-dns -n kube-system", ` local `, "!reject")
 	expect("status", `^healthy +2 nodes.*\n(.*\n){3}$`)
 	expect("status -v", `(?m)^node2 +nftables .* ok$`)
-	expect("status | cat", `(?m)^node2 +nftables .* ok$`)
+	expect("status | cat", `^healthy +2 nodes.*\n(.*\n){3}$`)
+	expect("status -v | cat", `(?m)^node2 +nftables .* ok$`)
 	w.Must(t, "bash", "-c", "minato node kill node2")
 	expect("status", "^unhealthy .*\nproblem +node2: killed")
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"minato/internal/cli/tutorial"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -20,7 +21,7 @@ const lessonsNeedIPv4 = "lessons show addresses as the articles do"
 
 // Every lesson is walked through on the default instance, and on one whose nodes have other names and addresses.
 func TestEveryLessonRunsWhole(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Images: []string{"nginx", "nginx:1.12", "redis:3.2", "thr3a/debugger"},
 		Up:   []string{"--node-cidr", "192.168.0.0/24", "--node", "left=192.168.0.11", "--node", "right=192.168.0.12"},
@@ -56,7 +57,7 @@ func TestEveryLessonRunsWhole(t *testing.T) {
 }
 
 func TestAStepNamesAnUnreachableAddressAndCanBeRepeated(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Images: []string{"nginx", "nginx:1.12", "redis:3.2", "thr3a/debugger"},
 		Up: []string{"--nodes", "2"}, IPv4: lessonsNeedIPv4})

@@ -14,6 +14,8 @@ import (
 
 	"minato/internal/cluster/apiserver/kubeversion"
 	"minato/internal/run/instance"
+	"minato/test/kit/previous"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -49,14 +51,11 @@ func objects(t *testing.T, w *world.World) string {
 	return regexp.MustCompile(" +").ReplaceAllString(table, " ") // a new object can widen a column
 }
 
-// `make test-upgrade` builds the previous release and sets MINATO_PREVIOUS.
 func TestAClusterOfThePreviousReleaseMovesToThisOneAndBack(t *testing.T) {
-	previous, current := os.Getenv("MINATO_PREVIOUS"), os.Getenv("MINATO_BIN")
-	if previous == "" {
-		t.Skip("needs MINATO_PREVIOUS, the program of the previous release")
-	}
-	t.Setenv("MINATO_BIN", previous)
-	w := world.Start(t, world.Config{Images: []string{"nginx"}, Up: []string{"--nodes", "2"}})
+	earlier, current := previous.Minato(t), testenv.Minato(t)
+	t.Setenv("MINATO_BIN", earlier)
+	w := world.Start(t, world.Config{Images: []string{"nginx"}, Up: []string{"--nodes", "2"},
+		IPv4: "an upgrade does not depend on the IP family"})
 	w.Kubectl(t, "create", "deployment", "web", "--image=nginx", "--replicas=2")
 	w.Kubectl(t, "create", "service", "nodeport", "web", "--tcp=80:80", "--node-port=30080")
 	w.Kubectl(t, "create", "configmap", "settings", "--from-literal=a=b")
@@ -98,61 +97,75 @@ func TestAClusterOfThePreviousReleaseMovesToThisOneAndBack(t *testing.T) {
 		w.Kubectl(t, "rollout", "status", "deployment", "web", "--timeout=60s")
 	}
 
-	ctx, stop := context.WithCancel(t.Context())
-	defer stop()
-	client := &asker{url: "http://" + world.At(world.Default().Node(1), 30080)}
-	var asking sync.WaitGroup
-	asking.Go(func() { client.run(ctx, w) })
+	if previous.IsLast() {
+		upgradeAndRollBack(t, w, current, wantWhole)
+	}
+
+	mustVerb(t, w, "down")
 	w.Minato = current
-	failToReplace(t, w, previous)
-	wantWhole("a failed upgrade")
-	for _, step := range []struct {
-		name, program string
-		args          []string
-	}{
-		{"upgrade", current, []string{"up", "--replace", "--detach"}},
-		{"return", previous, []string{"up", "--replace", "--detach"}},
-		{"stop", previous, []string{"down"}},
-		{"start with the new release", current, []string{"up", "--detach"}},
-	} {
-		if step.name == "stop" { // which ends the pods, too
-			stop()
-			asking.Wait()
-		}
-		w.Minato = step.program
-		if r := w.Verb(step.args...); r.Err != nil {
-			t.Fatalf("%s: %v\n%s", step.name, r.Err, r.Output())
-		}
-		if step.name == "stop" {
-			continue
-		}
-		wantWhole(step.name)
-	}
-	if client.failed > 0 || client.asked < 10 {
-		t.Errorf("%d of %d connections failed, the last with: %v", client.failed, client.asked, client.last)
-	}
+	mustVerb(t, w, "up", "--detach")
+	wantWhole("a start with the new release")
 
 	newBackup := filepath.Join(t.TempDir(), "backup")
 	mustVerb(t, w, "backup", newBackup)
-	for _, step := range [][3]string{{previous, newBackup, previous}, {current, oldBackup, previous}, {current, oldBackup, current}} {
+	restore := func(restorer, backup, starter string) {
 		mustVerb(t, w, "down")
-		w.Minato = step[0]
-		mustVerb(t, w, "restore", "--force", step[1])
-		w.Minato = step[2]
+		w.Minato = restorer
+		mustVerb(t, w, "restore", "--force", backup)
+		w.Minato = starter
 		mustVerb(t, w, "up", "--detach")
-		wantWhole(fmt.Sprint("restore ", step))
+		wantWhole(fmt.Sprintf("%s restores %s, and %s starts", restorer, backup, starter))
 	}
-	// An earlier release may know no table for policies, so it gets the cluster without one.
-	w.Kubectl(t, "delete", "networkpolicy", "http", "--ignore-not-found")
+	restore(current, oldBackup, current)
+	if !previous.IsLast() {
+		return
+	}
+
+	restore(earlier, newBackup, earlier)
+	restore(current, oldBackup, earlier)
+
+	// The last release must also run the pods that it starts itself, after today's has enforced policies and stopped.
+	w.Minato = current
+	w.Kubectl(t, "delete", "networkpolicy", "http")
 	for _, mode := range []string{"enforce", "off"} {
 		mustVerb(t, w, "up", "--replace", "--detach", "--network-policy", mode)
 	}
-	w.Minato = previous
+	w.Minato = earlier
 	mustVerb(t, w, "up", "--replace", "--detach")
 	w.Kubectl(t, "rollout", "restart", "deployment", "web")
 	w.Kubectl(t, "rollout", "status", "deployment", "web", "--timeout=60s")
-	w.Must(t, "curl", "-fsS", "--retry", "5", "--retry-all-errors", "-m", "5", client.url)
+	w.Must(t, "curl", "-fsS", "--retry", "5", "--retry-all-errors", "-m", "5", upgradedURL())
 	w.Minato = current
+}
+
+func upgradedURL() string { return "http://" + world.At(world.Default().Node(1), 30080) }
+
+// upgradeAndRollBack replaces the running release with the current program, and that with the release again. No
+// connection may fail meanwhile.
+func upgradeAndRollBack(t *testing.T, w *world.World, current string, wantWhole func(when string)) {
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	client := &asker{url: upgradedURL()}
+	var asking sync.WaitGroup
+	asking.Go(func() { client.run(ctx, w) })
+
+	earlier := w.Minato
+	w.Minato = current
+	failToReplace(t, w, earlier)
+	wantWhole("a failed upgrade")
+
+	mustVerb(t, w, "up", "--replace", "--detach")
+	wantWhole("the upgrade")
+
+	w.Minato = earlier
+	mustVerb(t, w, "up", "--replace", "--detach")
+	wantWhole("the rollback")
+
+	stop()
+	asking.Wait()
+	if client.failed > 0 || client.asked < 10 {
+		t.Errorf("%d of %d connections failed, the last with: %v", client.failed, client.asked, client.last)
+	}
 }
 
 // createStickyRoute creates a route with a session cookie, in the field that the cluster's Gateway API has for its name.

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -54,7 +55,7 @@ func TestAnotherMinatoTakesOverAndNoConnectionFails(t *testing.T) {
 	const pods = "-o=jsonpath={range .items[*]}{.metadata.name} {.status.podIP} {.status.containerStatuses[0].containerID} {.status.containerStatuses[0].restartCount}{\"\\n\"}{end}"
 	before := w.Kubectl(t, "get", "pod", pods)
 	var balancer string // the address of the Ingress
-	world.Eventually(t, time.Minute, func() error {
+	poll.OK(t, func() error {
 		balancer = w.Kubectl(t, "get", "service", "-n", "kube-system", "minato-ingress", "--ignore-not-found",
 			"-o=jsonpath={.status.loadBalancer.ingress[0].ip}")
 		if balancer == "" {
@@ -69,7 +70,7 @@ func TestAnotherMinatoTakesOverAndNoConnectionFails(t *testing.T) {
 		askers = append(askers, &asker{url: "http://" + at + "/"})
 	}
 	for _, a := range askers {
-		world.Eventually(t, time.Minute, func() error {
+		poll.OK(t, func() error {
 			r, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: w.Host.DialContext}}).Get(
 				a.url)
 			if err == nil {

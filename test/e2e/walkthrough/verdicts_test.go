@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -32,7 +33,7 @@ func TestExplainAgreesWithTheClient(t *testing.T) {
 		code     int
 		cause    string
 	}{
-		{"web:80", pod, 0, "verdict   delivered: to "},
+		{"web:80", pod, 0, "verdict delivered: to "},
 		{"172.30.0.220:80", "lan", 0, "announces 172.30.0.220"},
 		{"wrong:80", pod, 3, "no program listens at port 80/tcp, only at 8080/tcp"},
 		{"local:80", pod, 3, "the program listens only at 127.0.0.1:8080"},
@@ -52,10 +53,10 @@ func TestExplainAgreesWithTheClient(t *testing.T) {
 		if c.from == "lan" {
 			client = "curl -fsS -m 2 http://" + c.to
 		}
-		world.Eventually(t, podTime, func() error { // until the pods run, and the nodes know all objects
-			real, said := w.Shell("/", client), w.Shell("/", "minato explain "+c.to+" --from "+c.from)
+		poll.OKWithin(t, podTime, func() error { // until the pods run, and the nodes know all objects
+			real, said := w.Shell("/", client), w.Shell("/", "minato explain -v "+c.to+" --from "+c.from)
 			if !regexp.MustCompile(signs[c.code]).MatchString(real.Output()) || said.Code() != c.code ||
-				!strings.Contains(said.Stdout, c.cause) {
+				!strings.Contains(strings.Join(strings.Fields(said.Stdout), " "), c.cause) {
 				return fmt.Errorf("want exit code %d and %q\n%s: %s\n%s", c.code, c.cause, client, real.Output(), said.Output())
 			}
 			return nil
@@ -63,7 +64,7 @@ func TestExplainAgreesWithTheClient(t *testing.T) {
 	}
 
 	// From outside, explain sees no sockets, and must say so.
-	if r := w.Shell("/", "minato explain wrong:80 --kubeconfig "+w.Kubeconfig()); r.Err != nil ||
+	if r := w.Shell("/", "minato explain -v wrong:80 --kubeconfig "+w.Kubeconfig()); r.Err != nil ||
 		!strings.Contains(r.Stdout, "not checked  whether a program listens") {
 		t.Errorf("%v\n%s", r.Err, r.Output())
 	}

@@ -14,6 +14,9 @@ import (
 	"testing"
 
 	"minato/internal/inspect/verify"
+	"minato/test/kit/agenttest"
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -43,16 +46,14 @@ spec: {policyName: no-host-network, validationActions: [Deny]}
 `
 
 func TestVerify(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "2", "--ip-family", "dual"}, IPv4: "it has both families"})
 	dir := t.TempDir()
-	program, archive := filepath.Join(dir, "minato-agent"), filepath.Join(dir, "image.tar")
-	for _, args := range [][]string{{"build", "-ldflags", "-s -w", "-o", program, "minato/cmd/minato-agent"},
-		{"run", "minato/deploy/image", probeImage, archive, runtime.GOARCH + "=" + program}} {
-		if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
-			t.Fatalf("go %s: %v\n%s", args[0], err, out)
-		}
+	archive := filepath.Join(dir, "image.tar")
+	pack := exec.Command("go", "run", "minato/deploy/image", probeImage, archive, runtime.GOARCH+"="+agenttest.Binary(t))
+	if out, err := pack.CombinedOutput(); err != nil {
+		t.Fatalf("pack the agent's image: %v\n%s", err, out)
 	}
 	if r := w.Verb("image", "load", archive); r.Err != nil {
 		t.Fatal(r.Output())
@@ -88,7 +89,7 @@ func TestVerify(t *testing.T) {
 		!strings.Contains(broken.Stderr, "not an image") {
 		t.Errorf("a wrong image gives the exit code %d:\n%s", broken.Code(), broken.Output())
 	}
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if left := namespaces(); left != "" {
 			return fmt.Errorf("namespaces are left:\n%s", left)
 		}
@@ -99,7 +100,7 @@ func TestVerify(t *testing.T) {
 	if r := w.Shell(dir, "kubectl apply -f - <<'END'"+noHostNetwork+"END\nminato node pause-agent node2"); r.Err != nil {
 		t.Fatal(r.Output())
 	}
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if r := w.Verb("kubectl", "run", "p", "--image=p", "--dry-run=server",
 			`--overrides={"spec":{"hostNetwork":true}}`); !strings.Contains(r.Stderr, "not here") {
 			return fmt.Errorf("the policy does not apply: %s", r.Output())

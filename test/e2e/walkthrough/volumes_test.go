@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -67,7 +68,7 @@ func (d database) redis(t *testing.T, pod string, command ...string) string {
 // keeps waits until every pod has its own data again.
 func (d database) keeps(t *testing.T) {
 	t.Helper()
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		for _, pod := range []string{"db-0", "db-1"} {
 			r := d.w.Verb("kubectl", "exec", pod, "--", "redis-cli", "get", "name")
 			if r.Err != nil || strings.TrimSpace(r.Stdout) != pod {
@@ -101,7 +102,7 @@ func (d database) deleted(t *testing.T) {
 		t.Fatalf("the instance has the volumes %v (%v)", entries, err)
 	}
 	d.w.Kubectl(t, "delete", "statefulset/db", "daemonset/writer", "pod/reader", "pvc/shared")
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if entries, err := os.ReadDir(volumes); err != nil || len(entries) > 0 {
 			return fmt.Errorf("the instance still has the volumes %v (%v)", entries, err)
 		}

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -28,19 +30,19 @@ func checkAddedRange(t *testing.T, w *world.World, inside string) {
 	untilShows(t, w, curl+"10.200.0.8", "nginx")
 	untilShows(t, w, curl+"10.200.0.8:8080", "curl: (7)")
 	untilShows(t, w, curl+"10.200.0.9", "curl: (28)")
-	untilShows(t, w, "minato explain 10.200.0.9:80", "no Service has the address")
+	untilShows(t, w, "minato explain -v 10.200.0.9:80", "no Service has the address")
 	w.Must(t, "sh", "-ec", "k delete service added; k delete servicecidr more --wait=false")
 	untilShows(t, w, curl+"10.200.0.9 && echo answered", "answered")
 }
 
 func TestALaptopWithAVPN(t *testing.T) {
-	long(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	const resolver, proxy, via = "10.100.0.53", "10.100.0.7", " via " + netnstest.InternetAddr
 	w := world.Start(t, world.Config{
 		Up: []string{"--nodes", "1"}, Images: []string{"nginx"}, IPv4: "the routes are of IPv4",
 		Prepare: func(w *netnstest.Topology) {
-			netnstest.Run(t, w.Host, "sh", "-ec", "ip route add 0.0.0.0/1"+via+"; ip route add 128.0.0.0/1"+via)
+			netnstest.Shell(t, w.Host, "ip route add 0.0.0.0/1"+via+"; ip route add 128.0.0.0/1"+via)
 		},
 	})
 	w.Must(t, "sh", "-ec", "k run web --image=nginx --port=80; k expose pod web --cluster-ip 10.96.5.5")
@@ -58,7 +60,7 @@ func TestALaptopWithAVPN(t *testing.T) {
 		untilShows(t, w, onNode+" curl -sS -m 1 "+proxy, "curl: (28)")
 	})
 	t.Run("ExplainFollowsARouteToANode", func(t *testing.T) {
-		untilShows(t, w, "minato explain 10.96.5.5:80 --from lan", "refused")
+		untilShows(t, w, "minato explain -v 10.96.5.5:80 --from lan", "refused")
 		for _, to := range [][2]string{{"10.96.0.0/12", "10.96.5.5"},
 			{"10.244.0.0/16", w.Kubectl(t, "get", "pod", "web", "-o", "jsonpath={.status.podIP}")}} {
 			w.Must(t, "ip", "route", "add", to[0], "via", world.Default().Node(1))
@@ -86,7 +88,7 @@ func TestALaptopWithAVPN(t *testing.T) {
 			t.Fatalf("%v\n%s", r.Err, r.Output())
 		}
 		w.Kubectl(t, "expose", "pod", "web", "--name", "taker", "--cluster-ip", resolver)
-		untilShows(t, w, "minato status", "default/taker has the ClusterIP "+resolver+", which is also a DNS server")
+		untilShows(t, w, "minato status -v", "default/taker has the ClusterIP "+resolver+", which is also a DNS server")
 		netnstest.MustEcho(t, w.Host, "udp", resolver+":53")
 	})
 }
@@ -104,11 +106,11 @@ func TestAHostNodeWithASmallServiceRangeAndAddedOnes(t *testing.T) {
 	untilShows(t, w, "ip route", "10.201.0.0/16")
 	netnstest.AddVethPair(t, w.Host, "lan0", "10.201.3.1/24", w.Topology.Internet, "lan1", "10.201.3.2/24")
 	defer w.OnLAN("ip", "link", "delete", "lan0")
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		if r := w.OnLAN("curl", "-sS", "-m", "1", "10.201.3.2"); r.Err != nil {
 			return fmt.Errorf("the machine has lost its LAN: %s", r.Output())
 		}
 		return nil
 	})
-	untilShows(t, w, "minato status", "an added ServiceCIDR overlaps link lan0")
+	untilShows(t, w, "minato status -v", "an added ServiceCIDR overlaps link lan0")
 }

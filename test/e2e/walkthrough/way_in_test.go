@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -71,7 +72,7 @@ func TestAServiceGetsALocalPortThroughTheAPI(t *testing.T) {
 	// reaches waits until 40 connections have all come to these pods, and to each of them.
 	reaches := func(network, at string, pods ...string) (last netnstest.EchoReply) {
 		t.Helper()
-		world.Eventually(t, netTime, func() (err error) {
+		poll.OKWithin(t, netTime, func() (err error) {
 			seen := map[string]bool{}
 			for range 40 {
 				if last, err = netnstest.EchoWithShortTimeout(l.ns, network, at); err != nil {
@@ -100,7 +101,7 @@ func TestAServiceGetsALocalPortThroughTheAPI(t *testing.T) {
 		t.Errorf("under policy Local, the pod sees %s and not a client on the LAN", got)
 	}
 	start(dev, "service gateway/door --port 17002").Expect(t, netTime, "http://127.0.0.1:17002")
-	world.Eventually(t, netTime, func() error { return l.curl("http://127.0.0.1:17002") })
+	poll.OKWithin(t, netTime, func() error { return l.curl("http://127.0.0.1:17002") })
 
 	for args, want := range map[string]string{
 		"service private -n default": "ask for the right to create services/connect",
@@ -130,8 +131,8 @@ func TestAServiceGetsALocalPortThroughTheAPI(t *testing.T) {
 	wantText(t, (<-added).Output(), "added node3")
 
 	// The administrator gets the instance's own answers.
-	wantText(t, run(l.admin, "flows shop/web").Output(), "on-node1")
-	wantText(t, run(l.admin, "status").Output(), "node2", "nftables")
+	wantText(t, run(l.admin, "flows -v shop/web").Output(), "on-node1")
+	wantText(t, run(l.admin, "status -v").Output(), "node2", "nftables")
 	page := start(l.admin, "dashboard").Expect(t, netTime, `/\r?\n`)
 	wantText(t, l.w.Shell("/", l.line("", "curl -s --noproxy '*' -H 'Impersonate-User: nobody' "+page+"/state")).Stdout,
 		`"instance":"`+l.w.Name+`"`)
@@ -142,7 +143,7 @@ func TestAServiceGetsALocalPortThroughTheAPI(t *testing.T) {
 	l.kubectl(t, "-n shop patch service web --patch-file /dev/stdin", `spec: {loadBalancerSourceRanges: [192.0.2.0/24]}`)
 	closed := func(at string) {
 		t.Helper()
-		world.Eventually(t, netTime, func() error {
+		poll.OKWithin(t, netTime, func() error {
 			if got, err := netnstest.Echo(l.ns, "tcp", at); err == nil {
 				return fmt.Errorf("%s still reaches %s", at, got.Name)
 			}

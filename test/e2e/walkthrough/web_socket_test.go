@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/net/websocket"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -92,7 +93,7 @@ func (e ways) webSocket(t *testing.T) {
 	e.w.Kubectl(t, "apply", "-f", file)
 	t.Cleanup(func() { e.w.Kubectl(t, "delete", "-f", file); e.w.Kubectl(t, "delete", "secret", "chat-tls") })
 	at := ""
-	world.Eventually(t, podTime, func() error {
+	poll.OKWithin(t, podTime, func() error {
 		at = e.w.Kubectl(t, "get", "ingress", "chat", "-o", "jsonpath={.status.loadBalancer.ingress[0].ip}")
 		if r := e.get(at, "https://chat.example.com/", "--cacert", dir+"/tls.crt"); at == "" || r.Err != nil ||
 			!strings.Contains(r.Stdout, "<h1>chat") {

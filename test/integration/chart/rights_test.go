@@ -96,6 +96,14 @@ func TestAnAccountMayCreateJustTheLeasesThatItUpdates(t *testing.T) {
 	}
 }
 
+func TestAgentsWithoutAControllerMayCreateOnlyTheLeaseOfTheLeader(t *testing.T) {
+	rules := get[*rbacv1.Role](t, plain(t).objects(t), "Role kube-system/minato-leader").Rules
+	if len(rules) != 1 || !slices.Equal(rules[0].ResourceNames, []string{"minato"}) ||
+		!slices.Equal(rules[0].Verbs, []string{"get", "create", "update"}) {
+		t.Errorf("agents have the rules %+v", rules)
+	}
+}
+
 func namesPods(r rbacv1.PolicyRule) bool { return slices.Contains(r.Resources, "pods") }
 
 func TestTheRightsToPasswordsAreBoundOnlyInTheNamespaceOfThePools(t *testing.T) {
@@ -265,15 +273,8 @@ func TestOnlyTheControllerWritesTheNodeList(t *testing.T) {
 	}
 }
 
-// With these, agents tell a controller that is away from an older one that will never renew the node list.
-func TestAgentsCanIdentifyTheLeadingController(t *testing.T) {
+func TestEachControllerPodHasItsOwnIdentity(t *testing.T) {
 	all := installation{}.objects(t)
-	if !slices.ContainsFunc(all.rules(t, "minato-system/minato-agent"), func(r rbacv1.PolicyRule) bool {
-		return slices.Equal(r.ResourceNames, []string{"minato"}) && slices.Equal(r.Verbs, []string{"get"})
-	}) {
-		t.Error("agents may not read the controller's Lease")
-	}
-
 	controller := get[*appsv1.Deployment](t, all, "Deployment minato-system/minato-controller").Spec.Template.Spec
 	if !slices.ContainsFunc(controller.Containers[0].Env, func(e corev1.EnvVar) bool { return e.Name == "POD_NAME" }) {
 		t.Error("two controllers on one node would have the same identity")

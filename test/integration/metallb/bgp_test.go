@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/model"
+	"minato/test/kit/poll"
 )
 
 // put creates or replaces an object of a kind and a version of MetalLB's.
@@ -20,7 +21,7 @@ func (m metalLB) put(t *testing.T, version, kind, name, spec string) {
 	o := object(t, fmt.Sprintf("{apiVersion: metallb.io/%s, kind: %s, metadata: {name: %s}, spec: %s}",
 		version, kind, name, spec))
 	resource, _ := meta.UnsafeGuessKindToResource(o.GroupVersionKind())
-	eventually(t, name+" is applied", func() bool {
+	poll.Until(t, name+" is applied", func() bool {
 		_, err := m.custom.Resource(resource).Namespace(m.namespace).Apply(t.Context(), name, o,
 			metav1.ApplyOptions{FieldManager: "test", Force: true})
 		if err != nil {
@@ -32,7 +33,7 @@ func (m metalLB) put(t *testing.T, version, kind, name, spec string) {
 
 func (m metalLB) waitConfig(t *testing.T, what string, is func(*model.LoadBalancing) bool) {
 	t.Helper()
-	eventually(t, what, func() bool { l := m.builder.Current().LoadBalancing; return l != nil && is(l) })
+	poll.Until(t, what, func() bool { l := m.builder.Current().LoadBalancing; return l != nil && is(l) })
 }
 
 func TestAnAgentFollowsTheObjectsForBGP(t *testing.T) {

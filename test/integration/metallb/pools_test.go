@@ -12,7 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -27,6 +26,7 @@ import (
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter"
 	"minato/test/kit/apiservertest"
+	"minato/test/kit/poll"
 )
 
 // metalLB is the embedded API with MetalLB's definitions, and with a Writer that has the rights of an agent.
@@ -108,15 +108,6 @@ func startWithoutDefinitions(t *testing.T, settings source.LoadBalancerDefaults)
 	return m
 }
 
-func eventually(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !is(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("never came: %s", what)
-		}
-	}
-}
-
 func object(t *testing.T, text string) *unstructured.Unstructured {
 	t.Helper()
 	var o unstructured.Unstructured
@@ -131,7 +122,7 @@ func (m metalLB) apply(t *testing.T, plural, name, spec string) {
 	t.Helper()
 	o := object(t, fmt.Sprintf("{apiVersion: metallb.io/v1beta1, kind: %s, metadata: {name: %s}, spec: %s}",
 		map[string]string{"ipaddresspools": "IPAddressPool", "l2advertisements": "L2Advertisement"}[plural], name, spec))
-	eventually(t, name+" is applied", func() bool {
+	poll.Until(t, name+" is applied", func() bool {
 		_, err := m.custom.Resource(kube.MetalLBResource(plural)).Namespace(m.namespace).Apply(t.Context(), name, o,
 			metav1.ApplyOptions{FieldManager: "test", Force: true})
 		if err != nil {
@@ -143,7 +134,7 @@ func (m metalLB) apply(t *testing.T, plural, name, spec string) {
 
 func (m metalLB) waitEvent(t *testing.T, about, want string) {
 	t.Helper()
-	eventually(t, want, func() bool {
+	poll.Until(t, want, func() bool {
 		list, err := m.CoreV1().Events("").List(t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.kind=" + about})
 		if err != nil {
 			t.Fatal(err)
@@ -177,8 +168,8 @@ func TestServicesGetTheAddressesOfMetalLBsCustomResources(t *testing.T) {
 			return len(s.Status.LoadBalancer.Ingress) == 1 && s.Status.LoadBalancer.Ingress[0].IP == address
 		}
 	}
-	eventually(t, "an address of the pool", has("192.0.2.1"))
-	eventually(t, "the pool's status", func() bool {
+	poll.Until(t, "an address of the pool", has("192.0.2.1"))
+	poll.Until(t, "the pool's status", func() bool {
 		o, err := m.custom.Resource(kube.MetalLBResource("ipaddresspools")).Namespace("metallb-system").Get(t.Context(), "lan",
 			metav1.GetOptions{})
 		if err != nil {
@@ -192,5 +183,5 @@ func TestServicesGetTheAddressesOfMetalLBsCustomResources(t *testing.T) {
 		t.Error("a mistake in the pool took the address away")
 	}
 	m.apply(t, "ipaddresspools", "lan", "{addresses: [192.0.2.8/29], serviceAllocation: {namespaces: [default]}}")
-	eventually(t, "another address", has("192.0.2.8"))
+	poll.Until(t, "another address", has("192.0.2.8"))
 }

@@ -10,6 +10,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/test/kit/poll"
 )
 
 // The definitions come after the agent has started, and the pools are in a namespace of the administrator's choice.
@@ -18,7 +19,7 @@ func TestOtherSettingsAndLateDefinitions(t *testing.T) {
 	m := startWithoutDefinitions(t, source.LoadBalancerDefaults{PoolNamespace: "kube-public", Class: class,
 		AllocatorNetworks: &model.NodeNetworks{Node: "node1",
 			Networks: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}})
-	eventually(t, "the watches of all definitions", func() bool { return m.definitionWatches.Load() == 6 })
+	poll.Until(t, "the watches of all definitions", func() bool { return m.definitionWatches.Load() == 6 })
 	m.define(t)
 	m.apply(t, "ipaddresspools", "misplaced", "{addresses: [192.0.2.0/29]}")
 	m.waitEvent(t, "IPAddressPool", "NotServed minato ignores this IPAddressPool, because it reads pools only in "+
@@ -55,7 +56,7 @@ func TestOtherSettingsAndLateDefinitions(t *testing.T) {
 		return s, strings.Join(all, ",")
 	}
 	webHas := func(want string) func() bool { return func() bool { _, got := get("web"); return got == want } }
-	eventually(t, "an address for the class", webHas("192.0.2.8"))
+	poll.Until(t, "an address for the class", webHas("192.0.2.8"))
 	if _, got := get("plain"); got != "" {
 		t.Errorf("a Service without the class has %s", got)
 	}
@@ -71,5 +72,5 @@ func TestOtherSettingsAndLateDefinitions(t *testing.T) {
 	if _, err := services.Update(t.Context(), web, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "no address", webHas(""))
+	poll.Until(t, "no address", webHas(""))
 }

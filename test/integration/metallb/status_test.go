@@ -16,6 +16,7 @@ import (
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter"
 	"minato/internal/statuswriter/metallbstatus"
+	"minato/test/kit/poll"
 )
 
 func TestTheStatusOfAServiceNamesItsNodesAndPeers(t *testing.T) {
@@ -50,7 +51,7 @@ func TestTheStatusOfAServiceNamesItsNodesAndPeers(t *testing.T) {
 
 	expect := func(plural, want string) {
 		t.Helper()
-		eventually(t, plural+" with "+want, func() bool {
+		poll.Until(t, plural+" with "+want, func() bool {
 			list, err := m.custom.Resource(kube.MetalLBResource(plural)).Namespace(m.namespace).List(ctx, metav1.ListOptions{
 				LabelSelector: "metallb.io/node=node1,metallb.io/service-name=web,metallb.io/service-namespace=default"})
 			if err != nil {

@@ -5,45 +5,32 @@
 package agent_test
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"net/http"
 	"net/netip"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
-	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/sys/netns"
+	"minato/test/kit/agenttest"
 	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"
-	"minato/test/kit/testenv"
+	"minato/test/kit/poll"
 )
 
 const (
 	nodeAddr = "172.30.0.11"
 	vip      = "10.96.0.1:80"
 	one, two = "10.244.1.2", "10.244.1.3"
-	release  = "v9.8.7-test"
 )
-
-// binary is minato-agent, built once.
-var binary, removeBinary = testenv.BuildOnce("minato/cmd/minato-agent",
-	"-ldflags=-s -w -X minato/internal/sys/version.stamp="+release)
-
-func TestMain(m *testing.M) {
-	defer removeBinary()
-	m.Run()
-}
 
 // world is a node, and a pod beside it that has the addresses of two endpoints and of a client.
 type world struct {
@@ -59,16 +46,9 @@ func newWorld(t *testing.T) *world {
 	w := &world{t: t, node: netnstest.NewNamespace(t, "node"), pod: netnstest.NewNamespace(t, "pod"),
 		api: fakeapi.New(), state: t.TempDir()}
 	netnstest.AddVethPair(t, w.node, "pod", nodeAddr+"/32", w.pod, "eth0", one+"/32")
-	for _, c := range []struct {
-		ns   netns.NS
-		line string
-	}{
-		{w.node, "sysctl -qw net.ipv4.ip_forward=1"}, {w.node, "ip route add 10.244.1.0/24 dev pod"},
-		{w.node, "ip route add default dev pod"}, // somewhere to go, until the address is translated
-		{w.pod, "ip address add " + two + "/32 dev eth0"}, {w.pod, "ip route add default dev eth0"},
-	} {
-		netnstest.Run(t, c.ns, strings.Fields(c.line)...)
-	}
+	netnstest.Shell(t, w.node, "sysctl -qw net.ipv4.ip_forward=1", "ip route add 10.244.1.0/24 dev pod",
+		"ip route add default dev pod") // somewhere to go, until the address is translated
+	netnstest.Shell(t, w.pod, "ip address add "+two+"/32 dev eth0", "ip route add default dev eth0")
 	for _, a := range []string{one, two} {
 		netnstest.ServeTCP(t, w.pod, a, a+":8080")
 	}
@@ -78,7 +58,6 @@ func newWorld(t *testing.T) *world {
 		&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"},
 			Spec: corev1.ServiceSpec{ClusterIP: netip.MustParseAddrPort(vip).Addr().String(),
 				Ports: []corev1.ServicePort{{Port: 80}}}})
-	w.kubeconf = filepath.Join(t.TempDir(), "kubeconfig")
 	w.stopAPI = w.serveAPI(w.node, "127.0.0.1:6443")
 	return w
 }
@@ -86,63 +65,25 @@ func newWorld(t *testing.T) *world {
 // serveAPI serves the API at an address until the test ends or stop is called, and makes it that of the kubeconfig.
 func (w *world) serveAPI(at netns.NS, address string) (stop func()) {
 	w.t.Helper()
-	l, err := at.Listen(w.t.Context(), "tcp", address)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	served := make(chan error, 1)
-	go func() { served <- w.api.Serve(ctx, l) }()
-	stop = sync.OnceFunc(func() { cancel(); <-served })
-	w.t.Cleanup(stop)
-	content := fmt.Sprintf("apiVersion: v1\nkind: Config\nclusters: [{name: c, cluster: {server: \"http://%s\"}}]\n"+
-		"contexts: [{name: c, context: {cluster: c}}]\ncurrent-context: c\n", address)
-	if err := os.WriteFile(w.kubeconf, []byte(content), 0o600); err != nil {
-		w.t.Fatal(err)
-	}
-	return stop
+	endpoint := fakeapi.Serve(w.t, at, address, w.api)
+	w.kubeconf = endpoint.Kubeconfig
+	return endpoint.Stop
 }
 
 // endpoints makes these the endpoints of the Service.
-func (w *world) endpoints(addrs ...string) { w.api.Set(endpointSlice("web", 8080, addrs...)) }
+func (w *world) endpoints(addrs ...string) { w.api.Set(fakeapi.EndpointSlice("web", 8080, addrs...)) }
 
-func endpointSlice(service string, port int32, addrs ...string) *discoveryv1.EndpointSlice {
-	o := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: service + "-1",
-		Labels: map[string]string{discoveryv1.LabelServiceName: service}},
-		AddressType: discoveryv1.AddressTypeIPv4, Ports: []discoveryv1.EndpointPort{{Name: new(string), Port: &port}}}
-	for _, a := range addrs {
-		o.Endpoints = append(o.Endpoints, discoveryv1.Endpoint{Addresses: []string{a}})
-	}
-	return o
+// start runs the agent as node1's service proxy, until it is ended.
+func (w *world) start(args ...string) (end func(os.Signal)) {
+	w.t.Helper()
+	defaults := []string{"--node-name", "node1", "--service-cidr", "10.96.0.0/12", "--components", "proxy"}
+	return w.run(append(defaults, args...)...).Stop
 }
 
-// start runs the agent until it is ended.
-func (w *world) start(args ...string) (end func(unix.Signal)) {
+// run starts an agent with the kubeconfig and the state folder of the world, and otherwise only these arguments.
+func (w *world) run(args ...string) *netnstest.Process {
 	w.t.Helper()
-	at, err := binary()
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	var log strings.Builder
-	cmd := exec.Command(at,
-		append([]string{"--kubeconfig", w.kubeconf, "--node-name", "node1", "--service-cidr", "10.96.0.0/12",
-			"--components", "proxy", "--state-dir", w.state}, args...)...)
-	cmd.Stdout, cmd.Stderr = &log, &log
-	if err := netnstest.Start(w.node, cmd); err != nil {
-		w.t.Fatal(err)
-	}
-	ended := sync.OnceFunc(func() { _ = cmd.Wait() })
-	w.t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		ended()
-		if w.t.Failed() {
-			w.t.Log(log.String())
-		}
-	})
-	return func(s unix.Signal) {
-		_ = cmd.Process.Signal(s)
-		ended()
-	}
+	return agenttest.Start(w.t, w.node, append([]string{"--kubeconfig", w.kubeconf, "--state-dir", w.state}, args...)...)
 }
 
 // eventually asks at the Service's address until only want answers, twenty times in a row.
@@ -153,17 +94,14 @@ func (w *world) eventually(want string) {
 
 func (w *world) eventuallyAt(at, want string) {
 	w.t.Helper()
-	var last any
-	for deadline, row := time.Now().Add(time.Minute), 0; row < 20; {
-		a, err := netnstest.EchoWithShortTimeout(w.node, "tcp", at)
-		if row++; err != nil || a.Name != want {
-			row, last = 0, fmt.Sprint(a.Name, err)
-			time.Sleep(20 * time.Millisecond)
+	poll.OK(w.t, func() error {
+		for range 20 {
+			if a, err := netnstest.EchoWithShortTimeout(w.node, "tcp", at); err != nil || a.Name != want {
+				return fmt.Errorf("%s is answered by %q (%v), want %s", at, a.Name, err, want)
+			}
 		}
-		if time.Now().After(deadline) {
-			w.t.Fatalf("%s is answered by %v, want %s", at, last, want)
-		}
-	}
+		return nil
+	})
 }
 
 func TestAgentFollowsTheAPI(t *testing.T) {
@@ -274,10 +212,7 @@ func TestCleanupLeavesNothing(t *testing.T) {
 	end := w.start()
 	w.eventually(one)
 	end(unix.SIGTERM)
-	at, err := binary()
-	if err != nil {
-		t.Fatal(err)
-	}
+	at := agenttest.Binary(t)
 	netnstest.Run(t, w.node, at, "--cleanup")
 	if left := netnstest.Run(t, w.node, "nft", "list", "tables"); left != "" {
 		t.Errorf("left: %s", left)
@@ -286,10 +221,7 @@ func TestCleanupLeavesNothing(t *testing.T) {
 
 func TestAnAgentHasStartedOnlyInItsOwnContainer(t *testing.T) {
 	w := newWorld(t)
-	at, err := binary()
-	if err != nil {
-		t.Fatal(err)
-	}
+	at := agenttest.Binary(t)
 	started := func(wrap ...string) error {
 		return exec.Command("unshare", append(wrap, "--fork", at, "--state-dir", w.state, "--started")...).Run()
 	}
@@ -297,11 +229,7 @@ func TestAnAgentHasStartedOnlyInItsOwnContainer(t *testing.T) {
 		t.Error("started before it ran")
 	}
 	w.start()
-	for deadline := time.Now().Add(time.Minute); started() != nil; time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("not started")
-		}
-	}
+	poll.OK(t, func() error { return started() })
 	if started("--pid") == nil {
 		t.Error("started in another container too")
 	}

@@ -3,13 +3,13 @@
 package agent_test
 
 import (
-	"strings"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"
 )
 
@@ -18,7 +18,7 @@ const apiAddr = "172.30.0.100"
 
 func newWorldWithAPIElsewhere(t *testing.T) (w *world, stopAPI func()) {
 	w = newWorld(t)
-	netnstest.Run(t, w.pod, strings.Fields("ip address add "+apiAddr+"/32 dev eth0")...)
+	netnstest.Shell(t, w.pod, "ip address add "+apiAddr+"/32 dev eth0")
 	stopAPI = w.serveAPI(w.pod, apiAddr+":6443")
 	w.endpoints(one)
 	w.start()
@@ -31,7 +31,7 @@ func TestNoServiceCutsTheAgentOffFromTheAPI(t *testing.T) {
 	thief := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "thief"},
 		Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.2", ExternalIPs: []string{apiAddr},
 			Ports: []corev1.ServicePort{{Port: 6443}}}}
-	w.api.Set(thief, endpointSlice("thief", 8080, two))
+	w.api.Set(thief, fakeapi.EndpointSlice("thief", 8080, two))
 	w.eventuallyAt("10.96.0.2:6443", two) // the Service is programmed
 
 	stopAPI() // so that the agent has to connect again

@@ -7,6 +7,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"minato/test/kit/fakeapi"
+	"minato/test/kit/poll"
 )
 
 func TestAnObjectThatIsSetAsideKeepsItsLastVersionAndIsCounted(t *testing.T) {
@@ -14,7 +17,7 @@ func TestAnObjectThatIsSetAsideKeepsItsLastVersionAndIsCounted(t *testing.T) {
 	counted := func(n int) {
 		t.Helper()
 		want := fmt.Sprintf("\nminato_objects_set_aside %d\n", n)
-		await(t, func() error {
+		poll.OK(t, func() error {
 			if !strings.Contains(w.get("127.0.0.1:10249/metrics"), want) {
 				return fmt.Errorf("the metrics have no %q", want)
 			}
@@ -27,10 +30,10 @@ func TestAnObjectThatIsSetAsideKeepsItsLastVersionAndIsCounted(t *testing.T) {
 	w.awaitHealthAndMetrics()
 	counted(0)
 
-	large := endpointSlice("web", 8080, slices.Repeat([]string{two}, 1000)...)
+	large := fakeapi.EndpointSlice("web", 8080, slices.Repeat([]string{two}, 1000)...)
 	large.Ports = slices.Repeat(large.Ports, 101)
 	w.api.Set(large)
-	a.await("EndpointSlice default/web-1 is set aside, because it has 101000 pairs")
+	a.AwaitLog("EndpointSlice default/web-1 is set aside, because it has 101000 pairs")
 	counted(1)
 	w.eventually(one)
 

@@ -9,12 +9,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 const lanAddress, lanClass = "198.51.100.200", "example.com/lan"
 
 // runBalancer gives the Service an address of a pool, and the Node one of its own, and starts the agent.
-func (w *world) runBalancer(nodeAddr string) *logged {
+func (w *world) runBalancer(nodeAddr string) *netnstest.Process {
 	w.endpoints(one)
 	w.api.Set(
 		&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node1"}, Spec: corev1.NodeSpec{PodCIDRs: []string{"10.244.1.0/24"}},
@@ -36,7 +37,7 @@ func (w *world) plugInClient() (awaitAnswer func()) {
 	client := netnstest.NewNamespace(w.t, "client")
 	netnstest.AddVethPair(w.t, w.node, "eth1", "198.51.100.11/24", client, "lan0", "198.51.100.1/24")
 	return func() {
-		await(w.t, func() error {
+		poll.OK(w.t, func() error {
 			_, err := netnstest.EchoWithShortTimeout(client, "tcp", lanAddress+":80")
 			return err
 		})
@@ -49,7 +50,7 @@ func TestAPoolOnALinkThatComesLaterIsReachedWhateverPodsOfOtherNamespacesSay(t *
 		Labels: map[string]string{"app": "metallb"}},
 		Status: corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{
 			State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}}}}})
-	w.runBalancer(nodeAddr).await("announcing a load balancer address")
+	w.runBalancer(nodeAddr).AwaitLog("announcing a load balancer address")
 	w.plugInClient()()
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -19,6 +20,7 @@ import (
 	"minato/internal/sys/netns"
 	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/router"
 )
 
@@ -54,15 +56,14 @@ type routedCluster struct {
 	router *router.Router
 	client netns.NS
 	nodes  []*world
-	end    []func(unix.Signal)
+	end    []func(os.Signal)
 }
 
 // newRoutedCluster starts all of it. peer has more fields of the BGPPeer.
 func newRoutedCluster(t *testing.T, kind router.Kind, peer string) *routedCluster {
 	c := &routedCluster{client: netnstest.NewNamespace(t, "client"),
-		lanCluster: &lanCluster{t: t, lan: netnstest.NewNamespace(t, "lan"), api: fakeapi.New()}}
+		lanCluster: &lanCluster{t: t, lan: netnstest.NewLAN(t), api: fakeapi.New()}}
 	c.api.Selectors = true
-	netnstest.Run(t, c.lan, "ip", "link", "add", "lan", "up", "type", "bridge")
 	const server, gateway = 11, 254
 	serveEcho(t, c.machine(server).node, lanAddr(server)+":8080")
 	at := c.machine(gateway).node
@@ -70,7 +71,7 @@ func newRoutedCluster(t *testing.T, kind router.Kind, peer string) *routedCluste
 	netnstest.Run(t, at, "sysctl", "-qw", "net.ipv4.fib_multipath_hash_policy=1") // by ports too
 	netnstest.Run(t, c.client, "ip", "route", "add", "default", "via", "198.51.100.1")
 	c.api.SetCustom(fmt.Sprintf(routedPool, peer))
-	c.api.Set(endpointSlice("web", 8080, lanAddr(server)), &corev1.Service{
+	c.api.Set(fakeapi.EndpointSlice("web", 8080, lanAddr(server)), &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"},
 		Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, ClusterIP: "10.96.0.1",
 			Ports: []corev1.ServicePort{{Port: 80}}},
@@ -78,9 +79,7 @@ func newRoutedCluster(t *testing.T, kind router.Kind, peer string) *routedCluste
 			Ingress: []corev1.LoadBalancerIngress{{IP: routedAddr}}}}})
 	config := router.Config{ASN: 64501}
 	for i := 1; i <= 3; i++ {
-		c.api.Set(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: lanNode(i)}, Status: corev1.NodeStatus{
-			Addresses:  []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: lanAddr(i)}},
-			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}}})
+		c.api.Set(fakeapi.ReadyNode(lanNode(i), lanAddr(i)))
 		config.Neighbors = append(config.Neighbors,
 			router.Neighbor{Addr: lanAddr(i), ASN: 64500, BFD: strings.Contains(peer, "bfdProfile")})
 		c.nodes = append(c.nodes, c.machine(i))
@@ -97,7 +96,7 @@ func newRoutedCluster(t *testing.T, kind router.Kind, peer string) *routedCluste
 	return c
 }
 
-func (c *routedCluster) startAgent(node int) (end func(unix.Signal)) {
+func (c *routedCluster) startAgent(node int) (end func(os.Signal)) {
 	return c.nodes[node-1].start("--node-name", lanNode(node), "--components", "proxy,loadbalancer")
 }
 
@@ -121,7 +120,7 @@ func (c *routedCluster) awaitNextHops(nodes ...int) {
 // awaitMetric waits until the process that serves a node has a metric of the peer with the value 1.
 func (c *routedCluster) awaitMetric(node int, name string) {
 	c.t.Helper()
-	await(c.t, func() error {
+	poll.OK(c.t, func() error {
 		want := name + `{address="172.30.0.254",peer="top"} 1`
 		if !strings.Contains(c.nodes[node-1].get("127.0.0.1:10249/metrics"), want) {
 			return fmt.Errorf("node %d lacks the metric %s", node, want)
@@ -147,7 +146,7 @@ func serveEcho(t *testing.T, ns netns.NS, address string) {
 }
 
 func echo(conn net.Conn) error {
-	_ = conn.SetDeadline(time.Now().Add(netnstest.LongTimeout))
+	_ = conn.SetDeadline(time.Now().Add(poll.Timeout))
 	_, err := conn.Write([]byte{1})
 	if err == nil {
 		_, err = conn.Read(make([]byte, 1))
@@ -200,11 +199,11 @@ func TestBFDRemovesAFrozenNodeFromTheRouter(t *testing.T) {
 					c.awaitNextHops(1, 2, 3)
 					c.awaitMetric(node, "minato_bfd_session_up")
 					time.Sleep(time.Second) // for the router to follow, and to take the fast timers
-					netnstest.Run(t, c.lan, "ip", "link", "set", lanNode(node), "nomaster")
+					c.lan.Unplug(lanNode(node))
 					frozen := time.Now()
 					c.awaitNextHops(slices.Delete([]int{1, 2, 3}, node-1, node)...)
 					t.Logf("the route of node %d left the router's kernel after %s", node, time.Since(frozen))
-					netnstest.Run(t, c.lan, "ip", "link", "set", lanNode(node), "master", "lan")
+					c.lan.Plug(lanNode(node))
 				}
 			})
 		}
@@ -235,7 +234,7 @@ func TestARollingUpdateWithGracefulRestartFailsNoConnection(t *testing.T) {
 					}
 					old := owner()
 					c.startAgent(node)
-					await(t, func() error {
+					poll.OK(t, func() error {
 						if now := owner(); now == old || now == "" {
 							return fmt.Errorf("the session belongs to %q", now)
 						}
@@ -262,7 +261,7 @@ func TestAnAgentWithoutGracefulRestartDrainsItsRoutesAndItsSuccessorBringsThemBa
 	c.end[0](unix.SIGTERM)
 	c.awaitNextHops(2, 3)
 	c.startAgent(2)
-	await(t, func() error {
+	poll.OK(t, func() error {
 		if n := strings.Count(c.router.Log(), "graceful shutdown of "+routedAddr); n != 2 {
 			return fmt.Errorf("%d nodes have announced their withdrawal", n)
 		}

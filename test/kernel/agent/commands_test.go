@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -29,9 +28,11 @@ import (
 	"minato/internal/cli/client"
 	"minato/internal/inspect/flows"
 	"minato/internal/inspect/installed"
+	"minato/test/kit/agenttest"
 	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"
 	"minato/test/kit/podapi"
+	"minato/test/kit/poll"
 )
 
 // installation is a cluster whose pods the user's commands reach through pods/exec. Each pod is a real minato-agent
@@ -48,8 +49,8 @@ type installation struct {
 const outsider, backend, dnsPod, ingressPod = 10, 11, 21, 22 // machines on the LAN
 
 func newInstallation(t *testing.T, nodes int) *installation {
-	c := &installation{lanCluster: &lanCluster{t: t, lan: netnstest.NewNamespace(t, "lan"), api: fakeapi.New()},
-		key: filepath.Join(t.TempDir(), "key"), nodes: map[int]*world{}}
+	c := &installation{lanCluster: &lanCluster{t: t, lan: netnstest.NewLAN(t), api: fakeapi.New()},
+		key: agenttest.HeartbeatKey(t), nodes: map[int]*world{}}
 	c.api.Selectors, c.agents = true, c.newAccount()
 	c.user = podapi.New(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/version" {
@@ -58,10 +59,6 @@ func newInstallation(t *testing.T, nodes int) *installation {
 			c.api.ServeHTTP(w, r)
 		}
 	}))
-	if err := os.WriteFile(c.key, []byte(strings.Repeat("k", 32)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	netnstest.Run(t, c.lan, "ip", "link", "add", "lan", "up", "type", "bridge")
 	netnstest.ServeTCP(t, c.machine(backend).node, "server", lanAddr(backend)+":8080")
 	reachable, cut := context.WithCancel(t.Context())
 	c.cutAPI = cut
@@ -76,15 +73,13 @@ func newInstallation(t *testing.T, nodes int) *installation {
 			c.agents.ServeHTTP(w, r.WithContext(ctx))
 		})
 		netnstest.Run(t, c.nodes[i].node, "ip", "route", "add", "default", "dev", "eth0")
-		c.api.Set(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: lanNode(i)}, Status: corev1.NodeStatus{
-			Addresses:  []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: lanAddr(i)}},
-			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}}})
+		c.api.Set(fakeapi.ReadyNode(lanNode(i), lanAddr(i)))
 	}
 	c.headless("minato-system", "minato-agent")
 	c.api.Set(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default"}},
 		&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "metallb-system", Name: "config"},
 			Data: map[string]string{"config": "address-pools: [{name: all, protocol: layer2, addresses: [172.30.0.192/27]}]"}},
-		endpointSlice("web", 8080, lanAddr(backend)),
+		fakeapi.EndpointSlice("web", 8080, lanAddr(backend)),
 		balancerAt(lanAddr(200)))
 	return c
 }
@@ -94,38 +89,23 @@ func (c *installation) newAccount() *account {
 }
 
 // container is a running minato-agent.
-type container struct {
-	*exec.Cmd
-	program string
-	ended   func()
-}
+type container struct{ *netnstest.Process }
 
 // startPod runs minato-agent on a machine, and adds its pod to the API.
 func (c *installation) startPod(w *world, pod *corev1.Pod, args ...string) container {
 	c.t.Helper()
-	at, err := binary()
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	var log strings.Builder
-	cmd := exec.Command(at, append(args, "--kubeconfig", w.kubeconf, "--agent-namespace", "minato-system")...)
-	cmd.SysProcAttr, cmd.Stdout, cmd.Stderr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID}, &log, &log
-	if err := netnstest.Start(w.node, cmd); err != nil {
-		c.t.Fatal(err)
-	}
-	running := container{cmd, at, sync.OnceFunc(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })}
-	c.t.Cleanup(func() {
-		if running.ended(); c.t.Failed() {
-			c.t.Logf("%s:\n%s", pod.Name, log.String())
-		}
-	})
+	args = append(args, "--kubeconfig", w.kubeconf, "--agent-namespace", "minato-system")
+	cmd := exec.Command(agenttest.Binary(c.t), args...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID}
+
+	running := container{netnstest.StartProcess(c.t, w.node, cmd)}
 	c.user.Add(pod, running.exec)
 	return running
 }
 
 // exec is the container runtime.
 func (c container) exec(command []string, in io.Reader, out, errs io.Writer) int {
-	return podapi.Container(c.Process.Pid, c.program)(command, in, out, errs)
+	return podapi.Container(c.Pid(), c.Path)(command, in, out, errs)
 }
 
 func (c *installation) startAgent(i int, name string, more ...string) container {
@@ -156,7 +136,7 @@ func (c *installation) command(ctx context.Context, line string, out, errs io.Wr
 // stands for any number of them, and ^ and $ for the ends of a line. A pattern that starts with ! must not match.
 func (c *installation) expect(line string, code int, patterns ...string) (output string) {
 	c.t.Helper()
-	await(c.t, func() error {
+	poll.OK(c.t, func() error {
 		var out bytes.Buffer
 		got := c.command(c.t.Context(), line, &out, &out)
 		if output = out.String(); got != code {
@@ -195,14 +175,14 @@ func TestCommandsAskThePodsOfACluster(t *testing.T) {
 		&networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "site"},
 			Spec: networkingv1.IngressSpec{IngressClassName: new("minato"),
 				Rules: []networkingv1.IngressRule{{Host: "shop.example.com"}}}})
-	c.expect("status", 0, "^minato "+release+", 4 pods, agents on 2 nodes; API http",
-		"^node1 agent-1 "+release+" proxy,loadbalancer (yes|-) 2 ok$", "^node. agent-. .* yes 2 ok$",
-		"^node1 dns-1 "+release+" dns yes 2 ok$", "^node2 ingress-1 "+release+" ingress yes 2 ok$",
+	c.expect("status -v", 0, "^minato "+agenttest.Version+", 4 pods, agents on 2 nodes; API http",
+		"^node1 agent-1 "+agenttest.Version+" proxy,loadbalancer (yes|-) 2 ok$", "^node. agent-. .* yes 2 ok$",
+		"^node1 dns-1 "+agenttest.Version+" dns yes 2 ok$", "^node2 ingress-1 "+agenttest.Version+" ingress yes 2 ok$",
 		"^172.30.0.200 default/web node.$", "^ingress minato-ingress ok$", "!heartbeats")
 
 	// The oracle for the announcer is the node that a client on the LAN has reached.
 	lan, announcer := c.machine(outsider).node, ""
-	await(t, func() error {
+	poll.OK(t, func() error {
 		netnstest.Run(t, lan, "ip", "neighbour", "flush", "all")
 		answer, err := netnstest.EchoWithShortTimeout(lan, "tcp", lanAddr(200)+":80")
 		if err != nil {
@@ -217,11 +197,11 @@ func TestCommandsAskThePodsOfACluster(t *testing.T) {
 		}
 		return nil
 	})
-	c.expect("status --node node2", 0, "agent-2", "ingress-1", "!agent-1")
+	c.expect("status -v --node node2", 0, "agent-2", "ingress-1", "!agent-1")
 	c.expect("show announcements", 0, "^172.30.0.200 "+announcer+" all default/web")
-	c.expect("show dns svc/web", 0, `^web.default.svc.cluster.local.*10\.96\.0\.1$`,
+	c.expect("show dns -v svc/web", 0, `^web.default.svc.cluster.local.*10\.96\.0\.1$`,
 		"view of pod kube-system/dns-1 on node1")
-	c.expect("show routes", 0, "shop.example.com", "ingress-1")
+	c.expect("show routes -v", 0, "shop.example.com", "ingress-1")
 	c.expect("show nftables --node node2 -o json", 0, `"endpoints":\["172.30.0.11:8080"\]`, "!view of")
 	c.expect("show frontends svc/wbe", 1, "^minato: there is no Service default/wbe; did you mean web")
 	c.expect("show dns --node node2", 1, "^minato: there are no dns to show")
@@ -229,7 +209,7 @@ func TestCommandsAskThePodsOfACluster(t *testing.T) {
 	c.expect("doctor", 0, "^ok pods", "^ok leaders", "^ok heartbeats all are received, among 2 agents",
 		"^ok addresses 1 announced",
 		"^ok kernel the rules are as expected on 2 nodes", "^ok forwarding", "^warn dns the DNS pods get no queries")
-	c.expect("explain 172.30.0.200:80 --from lan", 0, announcer+" announces 172.30.0.200",
+	c.expect("explain -v 172.30.0.200:80 --from lan", 0, announcer+" announces 172.30.0.200",
 		"^counted by the kernel of "+announcer,
 		"the agent of node. receives heartbeats from node.$", "!^kernel", "!own proxy decides", "!has programmed")
 	c.expectFlows()
@@ -238,16 +218,16 @@ func TestCommandsAskThePodsOfACluster(t *testing.T) {
 
 	netnstest.Run(t, c.nodes[1].node, "sysctl", "-qw", "net.ipv4.ip_forward=0")
 	c.expect("doctor", 1, "^fail forwarding node1: net.ipv4.ip_forward is 0")
-	netnstest.Run(t, c.lan, "ip", "link", "set", lanNode(2), "nomaster")
-	c.expect("status", 0, "^warning: no heartbeats from node2 reach node1")
+	c.lan.Unplug(lanNode(2))
+	c.expect("status -v", 0, "^warning: no heartbeats from node2 reach node1")
 
 	c.user.Deny("pods/exec minato-system")
 	const right = "this account lacks the permission `create pods/exec` in namespace minato-system"
-	c.expect("status", 0, `^node1 agent-1 \(image v1\) .* Ready, but not asked`, " dns yes 2 ok$",
+	c.expect("status -v", 0, `^node1 agent-1 \(image v1\) .* Ready, but not asked`, " dns yes 2 ok$",
 		"^not checked: .*"+right)
 	c.expect("diff", 1, "^minato: not checked: node1, node2: "+right)
-	c.expect("flows --l7", 1, "^not watched: .*ingress-1.*: "+right, "!no route")
-	c.expect("explain 10.96.0.1:80", 0, "^verdict delivered", right, "!^counted")
+	c.expect("flows -v --l7", 1, "^not watched: .*ingress-1.*: "+right, "!no route")
+	c.expect("explain -v 10.96.0.1:80", 0, "^verdict delivered", right, "!^counted")
 }
 
 // expectFlows compares flows with the connections that a node opens.
@@ -267,7 +247,7 @@ func (c *installation) expectFlows() {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.expect("flows svc/web", 0, `\ANODE PROTO`, "^node2 tcp "+local+" default/web "+vip+" 172.30.0.11:8080 ")
+	c.expect("flows -v svc/web", 0, `\ANODE PROTO`, "^node2 tcp "+local+" default/web "+vip+" 172.30.0.11:8080 ")
 
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
@@ -288,7 +268,7 @@ func (c *installation) expectFlows() {
 		}
 	})
 	var opened []string
-	await(t, func() error { // the watch may not have begun yet
+	poll.OK(t, func() error { // the watch may not have begun yet
 		local, err := connect(ctx)
 		if opened = append(opened, local); len(seen) == 0 {
 			return errors.Join(err, errors.New("the watch prints nothing"))
@@ -306,11 +286,11 @@ func (c *installation) expectFlows() {
 func (c *installation) expectKernel() {
 	t, node := c.t, c.nodes[2].node
 	c.expect("diff", 0, `\A\z`)
-	c.expect("explain 10.96.0.1:80 --from node/node2", 0, "^counted by the kernel of node2.*: [1-9][0-9]* forwarded",
+	c.expect("explain -v 10.96.0.1:80 --from node/node2", 0, "^counted by the kernel of node2.*: [1-9][0-9]* forwarded",
 		"!^kernel")
-	c.expect("explain 172.30.0.2:30080 --from lan", 0, "^counted by the kernel of node2", "!^kernel")
-	c.expect("explain 172.30.0.2:10256 --from node/node1", 0, "listens")
-	c.expect("explain 172.30.0.2:81 --from node/node1", 3, "^verdict refused")
+	c.expect("explain -v 172.30.0.2:30080 --from lan", 0, "^counted by the kernel of node2", "!^kernel")
+	c.expect("explain -v 172.30.0.2:10256 --from node/node1", 0, "listens")
+	c.expect("explain -v 172.30.0.2:81 --from node/node1", 3, "^verdict refused")
 
 	ctx, stop := context.WithCancel(t.Context())
 	var damaging sync.WaitGroup
@@ -322,17 +302,18 @@ func (c *installation) expectKernel() {
 	defer damaging.Wait()
 	defer stop()
 	c.expect("diff", 1, "^node2: missing in ip minato: .*default/web", "!node1")
-	c.expect("explain 172.30.0.2:30080 --from lan", 4, "^verdict dropped: the kernel of node2 lacks this address")
+	c.expect("explain -v 172.30.0.2:30080 --from lan", 4,
+		"^verdict dropped.*\ncause the kernel of node2 lacks this address")
 }
 
 func TestCommandsAskTheAgentThatServesTheNode(t *testing.T) {
 	t.Parallel()
 	c := newInstallation(t, 1)
 	old := c.startAgent(1, "old")
-	c.expect("status", 0, "^node1 old .* ok$")
+	c.expect("status -v", 0, "^node1 old .* ok$")
 
 	// The host has the agent's network, but may not use its socket. Neither may another user of its container.
-	name, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", old.Process.Pid))
+	name, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", old.Pid()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -345,11 +326,8 @@ func TestCommandsAskTheAgentThatServesTheNode(t *testing.T) {
 	if answer, _ := io.ReadAll(conn); len(answer) > 0 {
 		t.Errorf("a process of the host gets %q", answer)
 	}
-	if err := os.Chmod(filepath.Dir(old.program), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	out, _ := exec.Command("nsenter", "--target", fmt.Sprint(old.Process.Pid), "--pid", "--net", "--setuid=65532",
-		old.program, "--control").CombinedOutput()
+	out, _ := exec.Command("nsenter", "--target", fmt.Sprint(old.Pid()), "--pid", "--net", "--setuid=65532",
+		agenttest.BinaryForAllUsers(t), "--control").CombinedOutput()
 	if !strings.Contains(string(out), "it belongs to another user or another container") {
 		t.Errorf("another user gets %q", out)
 	}
@@ -357,17 +335,17 @@ func TestCommandsAskTheAgentThatServesTheNode(t *testing.T) {
 	// This agent never gets a complete state, so the old one goes on.
 	stuck := c.startPod(c.nodes[1], podapi.Pod("agent", "minato-system", "stuck", "node1"), "--node-name=wrong",
 		"--components=proxy", "--state-dir", c.nodes[1].state)
-	c.expect("status", 1, "^node1 stuck .* not ready: the cluster has no Node wrong$", "^node1 old .* ok$")
+	c.expect("status -v", 1, "^node1 stuck .* not ready: the cluster has no Node wrong$", "^node1 old .* ok$")
 	c.expect("diff", 0, `\A\z`)
-	c.expect("show frontends", 0, "10.96.0.1:80", "view of pod minato-system/old")
+	c.expect("show frontends -v", 0, "10.96.0.1:80", "view of pod minato-system/old")
 
 	c.startAgent(1, "new", "--components=proxy,dns,loadbalancer,ingress") // as in the plain manifests
-	c.expect("status", 1, "^node1 new .* ok$", "^node1 old .* ok; replaced by a newer agent$")
-	c.expect("show frontends", 0, "10.96.0.1:80", "view of pod minato-system/new")
-	c.expect("show dns", 0, "^web.default.svc.cluster.local")
-	c.expect("show routes", 0)
-	stuck.ended()
+	c.expect("status -v", 1, "^node1 new .* ok$", "^node1 old .* ok; replaced by a newer agent$")
+	c.expect("show frontends -v", 0, "10.96.0.1:80", "view of pod minato-system/new")
+	c.expect("show dns -v", 0, "^web.default.svc.cluster.local")
+	c.expect("show routes -v", 0)
+	stuck.Stop(os.Kill)
 
 	c.cutAPI()
-	c.expect("status", 1, "^node1 new .* no connection to the API: ")
+	c.expect("status -v", 1, "^node1 new .* no connection to the API: ")
 }

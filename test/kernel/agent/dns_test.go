@@ -27,6 +27,7 @@ import (
 	"minato/internal/sys/netns"
 	"minato/test/kit/load"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 const (
@@ -38,7 +39,7 @@ const (
 func newWorldWithDNS(t *testing.T) (*world, *load.Questions) {
 	w := newWorld(t)
 	w.endpoints(one)
-	netnstest.Run(t, w.pod, strings.Fields("ip route replace default via "+nodeAddr+" dev eth0 onlink")...)
+	netnstest.Shell(t, w.pod, "ip route replace default via "+nodeAddr+" dev eth0 onlink")
 	udp, tcp, port := corev1.ProtocolUDP, corev1.ProtocolTCP, int32(10053)
 	node, nearby, names := "node1", corev1.ServiceTrafficDistributionPreferSameNode, []string{"dns", "dns-tcp"}
 	w.api.Set(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "kube-dns"},
@@ -57,26 +58,10 @@ func newWorldWithDNS(t *testing.T) (*world, *load.Questions) {
 // eventuallyAnswers waits until a pod gets the right answer over UDP, and then asks over TCP.
 func eventuallyAnswers(t *testing.T, q *load.Questions) {
 	t.Helper()
-	await(t, func() error { return q.AskWithin(webName, time.Second) })
+	poll.OK(t, func() error { return q.AskWithin(webName, time.Second) })
 	got, err := server.LookupAddrs(t.Context(), q.From.NS, netip.MustParseAddrPort(dnsAt), webName)
 	if err != nil || fmt.Sprint(got) != "["+q.Names[webName]+"]" {
 		t.Errorf("over TCP the answer is %v, %v", got, err)
-	}
-}
-
-func await(t *testing.T, f func() error) {
-	t.Helper()
-	if err := retry(f); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// retry calls f until it has no error, for up to a minute, and returns the last error.
-func retry(f func() error) error {
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		if err := f(); err == nil || time.Now().After(deadline) {
-			return err
-		}
 	}
 }
 
@@ -102,7 +87,7 @@ func TestPodsAskTheAgentAtTheAddressOfTheDNSService(t *testing.T) {
 	go func() { defer close(asked); q.Run(ctx) }()
 	first := dnsProcesses(t, w.node)
 	endSecond := w.start(args...)
-	await(t, func() error {
+	poll.OK(t, func() error {
 		if now := dnsProcesses(t, w.node); len(now) != 1 || slices.Equal(now, first) {
 			return fmt.Errorf("DNS is served by %s, and was by %s", now, first)
 		}
@@ -139,18 +124,18 @@ func TestOtherMachinesMayNotAskTheAgent(t *testing.T) {
 	t.Parallel()
 	w, q := newWorldWithDNS(t)
 	const stranger = "203.0.113.7"
-	netnstest.Run(t, w.pod, strings.Fields("ip address add "+stranger+"/32 dev eth0")...)
-	netnstest.Run(t, w.node, strings.Fields("ip route add "+stranger+" dev pod")...)
+	netnstest.Shell(t, w.pod, "ip address add "+stranger+"/32 dev eth0")
+	netnstest.Shell(t, w.node, "ip route add "+stranger+" dev pod")
 	end := w.start("--components", "proxy,dns")
 	eventuallyAnswers(t, q)
-	netnstest.Run(t, w.pod, strings.Fields("ip route replace "+nodeAddr+" dev eth0 src "+stranger)...)
+	netnstest.Shell(t, w.pod, "ip route replace "+nodeAddr+" dev eth0 src "+stranger)
 	q.From.DNS = nodeAddr + ":10053"
 	if err := q.Ask(webName); err == nil || !strings.Contains(err.Error(), "REFUSED") {
 		t.Errorf("a stranger gets %v", err)
 	}
 	end(unix.SIGTERM)
 	w.start("--components", "proxy,dns", "--dns-clients", "203.0.113.0/24")
-	await(t, func() error { return q.AskWithin(webName, time.Second) })
+	poll.OK(t, func() error { return q.AskWithin(webName, time.Second) })
 }
 
 func TestANewAgentWaitsForTheCorefileAndSurvivesABrokenOne(t *testing.T) {
@@ -169,12 +154,12 @@ func TestANewAgentWaitsForTheCorefileAndSurvivesABrokenOne(t *testing.T) {
 	end(unix.SIGTERM)
 	end = w.start("--components", "proxy,dns")
 	eventuallyAnswers(t, q)
-	await(t, w.started) // the broken Corefile does not stop the other components
+	poll.OK(t, w.started) // the broken Corefile does not stop the other components
 
 	const neighbor = "192.168.77.7" // the Corefile's acl may exclude it
-	netnstest.Run(t, w.pod, strings.Fields("ip address add "+neighbor+"/32 dev eth0")...)
-	netnstest.Run(t, w.node, strings.Fields("ip route add "+neighbor+" dev pod")...)
-	netnstest.Run(t, w.pod, strings.Fields("ip route replace "+nodeAddr+" dev eth0 src "+neighbor)...)
+	netnstest.Shell(t, w.pod, "ip address add "+neighbor+"/32 dev eth0")
+	netnstest.Shell(t, w.node, "ip route add "+neighbor+" dev pod")
+	netnstest.Shell(t, w.pod, "ip route replace "+nodeAddr+" dev eth0 src "+neighbor)
 	q.From.DNS = nodeAddr + ":10053"
 	if err := q.Ask(webName); err == nil || !strings.Contains(err.Error(), "REFUSED") {
 		t.Errorf("a machine outside the cluster gets %v", err)

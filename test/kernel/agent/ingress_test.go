@@ -19,7 +19,9 @@ import (
 	"golang.org/x/net/websocket"
 	"golang.org/x/sync/errgroup"
 
+	"minato/test/kit/fakeapi"
 	"minato/test/kit/load"
+	"minato/test/kit/poll"
 )
 
 var changing = flag.Duration("changing", 3*time.Second, "how long Ingresses are used while everything changes")
@@ -96,7 +98,7 @@ func (w *ingressWorld) changeEndpoints(int) error {
 		addresses = append(addresses, fmt.Sprint("10.244.1.", 100+n))
 	}
 	i := rand.IntN(stableSites)
-	w.api.Set(endpointSlice(site(i), firstPort+int32(i), addresses...))
+	w.api.Set(fakeapi.EndpointSlice(site(i), firstPort+int32(i), addresses...))
 	return nil
 }
 
@@ -107,7 +109,7 @@ func (w *ingressWorld) replaceCertificate(serial int64) error {
 		return err
 	}
 	w.api.Set(secret)
-	return retry(func() error {
+	return poll.Retry(poll.Timeout, func() error {
 		conn, err := w.dial(context.Background(), "tcp", secureHost+":443")
 		if err != nil {
 			return err
@@ -146,7 +148,7 @@ func (w *ingressWorld) changeRoutes(n int) error {
 func (w *ingressWorld) awaitAnswer(address, want string) error {
 	c := w.client(false)
 	defer c.CloseIdleConnections()
-	return retry(func() error {
+	return poll.Retry(poll.Timeout, func() error {
 		got, err := answer(c.Get("http://" + address))
 		if err == nil && !strings.HasPrefix(got, want) {
 			err = fmt.Errorf("%s answers %q, want %q", address, got, want)

@@ -13,7 +13,6 @@ import (
 	"io"
 	"math/big"
 	"net/http"
-	"strings"
 	"testing"
 	"time"
 
@@ -23,6 +22,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"
 )
 
@@ -46,10 +46,10 @@ func site(i int) string { return fmt.Sprint("site", i) }
 
 func newIngressWorld(t *testing.T) *ingressWorld {
 	w := &ingressWorld{world: newWorld(t)}
-	netnstest.Run(t, w.pod, strings.Fields("ip route add local 10.244.1.0/24 dev lo")...)
+	netnstest.Shell(t, w.pod, "ip route add local 10.244.1.0/24 dev lo")
 	for i := range stableSites {
 		w.addService(site(i))
-		w.api.Set(endpointSlice(site(i), firstPort+int32(i), one))
+		w.api.Set(fakeapi.EndpointSlice(site(i), firstPort+int32(i), one))
 		server, err := w.serve(site(i), fmt.Sprintf(":%d", firstPort+i))
 		if err != nil {
 			t.Fatal(err)
@@ -174,7 +174,7 @@ func (d *deployment) addPod() error {
 }
 
 func (d *deployment) publish() {
-	slice := endpointSlice(d.service, 8080)
+	slice := fakeapi.EndpointSlice(d.service, 8080)
 	for _, p := range d.pods {
 		slice.Endpoints = append(slice.Endpoints, p.endpoint)
 	}
@@ -211,6 +211,6 @@ func (d *deployment) close() {
 func (w *ingressWorld) caughtUp() error {
 	w.marks++
 	to := w.marks % stableSites
-	w.api.Set(endpointSlice("mark", firstPort+int32(to), one))
+	w.api.Set(fakeapi.EndpointSlice("mark", firstPort+int32(to), one))
 	return w.awaitAnswer(plainHost+"/mark", "200 "+site(to)+"?")
 }

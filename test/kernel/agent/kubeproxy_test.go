@@ -15,7 +15,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"minato/test/kit/agenttest"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // recordEvents returns a function that waits for an Event with a text.
@@ -29,10 +31,10 @@ func (w *world) recordEvents() (awaitEvent func(text string)) {
 			mu.Unlock()
 		}
 		w.api.ServeHTTP(out, r)
-	}, false)
+	})
 	return func(text string) {
 		w.t.Helper()
-		await(w.t, func() error {
+		poll.OK(w.t, func() error {
 			mu.Lock()
 			defer mu.Unlock()
 			if !strings.Contains(events.String(), text) {
@@ -71,11 +73,11 @@ func TestTheAgentSucceedsKubeProxy(t *testing.T) {
 		go kubeProxy.Serve(l)
 	}
 	a := w.run("--node-name=node1", "--components=proxy")
-	await(t, w.started)
-	a.await(`(?s)(not all of a revision.*){6}`) // by now, the data path waits for seconds between its attempts
-	at, _ := binary()
+	poll.OK(t, w.started)
+	a.AwaitLog(`(?s)(not all of a revision.*){6}`) // by now, the data path waits for seconds between its attempts
+	at := agenttest.Binary(t)
 	out, err := netnstest.TryRun(w.node, at, "--cleanup-kube-proxy")
-	if err == nil || strings.Contains(a.log(), "left rules") {
+	if err == nil || strings.Contains(a.Log(), "left rules") {
 		t.Fatalf("kube-proxy was overlooked: %s", out)
 	}
 
@@ -172,7 +174,7 @@ func TestAnAgentWithoutTheProxyLeavesTheNodeToKubeProxy(t *testing.T) {
 	w.start()
 	w.eventually(one)
 
-	w.run("--node-name=node1", "--components=dns").await("minato-agent runs")
+	w.run("--node-name=node1", "--components=dns").AwaitLog("minato-agent runs")
 	w.eventually(one)
 
 	w.addKubeProxyRules()
@@ -230,10 +232,10 @@ func TestServicesWorkWhileTheNodeHasNoUsableAddress(t *testing.T) {
 	w.eventually(one)
 	w.awaitPorts(map[string]bool{":31000": true})
 	node(corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: "192.0.2.7"})
-	a.await("links of this machine do not have")
+	a.AwaitLog("links of this machine do not have")
 	w.endpoints(two)
 	w.eventually(two)
-	await(t, w.started)
+	poll.OK(t, w.started)
 	netnstest.Run(t, w.node, "ip", "address", "add", "192.0.2.7/32", "dev", "lo")
 	w.awaitPorts(map[string]bool{"192.0.2.7:10053": true, ":31000": true})
 }

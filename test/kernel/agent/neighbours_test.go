@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 func TestAnAddressLeavesALinkWithoutCarrier(t *testing.T) {
@@ -20,16 +21,15 @@ func TestAnAddressLeavesALinkWithoutCarrier(t *testing.T) {
 	c.api.Set(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "metallb-system", Name: "config"},
 		Data: map[string]string{"config": "address-pools: [{name: lan, protocol: layer2, addresses: [198.51.100.192/27]}]"}},
 		balancerAt(lanAddress))
-	client := netnstest.NewNamespace(t, "client")
-	netnstest.Run(t, client, "sh", "-ec", "ip link add lan up type bridge; ip address add 198.51.100.9/24 dev lan")
+	clientLAN := netnstest.NewLAN(t)
+	client := clientLAN.AddMachine("client", "198.51.100.9/24")
 	for i, w := range c.nodes {
-		netnstest.AddVethPair(t, w.node, "eth1", fmt.Sprintf("198.51.100.%d/24", i), client, lanNode(i), "")
-		netnstest.Run(t, client, "ip", "link", "set", lanNode(i), "master", "lan")
+		clientLAN.Connect(lanNode(i), w.node, "eth1", fmt.Sprintf("198.51.100.%d/24", i))
 		c.startAgent(i, fmt.Sprint("agent-", i))
 	}
 	reachedAt := func(i int) {
 		t.Helper()
-		await(t, func() error {
+		poll.OK(t, func() error {
 			answer, err := netnstest.EchoWithShortTimeout(client, "tcp", lanAddress+":80")
 			if err == nil && answer.Peer.String() != lanAddr(i) {
 				return fmt.Errorf("the connection went through %s, want %s", answer.Peer, lanNode(i))
@@ -38,16 +38,16 @@ func TestAnAddressLeavesALinkWithoutCarrier(t *testing.T) {
 		})
 	}
 	first, second := 1, 2
-	if strings.Contains(c.expect("status", 0, "default/web node.$", "!heartbeats"), "default/web   node2") {
+	if strings.Contains(c.expect("status -v", 0, "default/web node.$", "!heartbeats"), "default/web   node2") {
 		first, second = 2, 1
 	}
 	reachedAt(first)
 
 	t.Log("settings of the host that stop clients")
-	netnstest.Run(t, c.nodes[first].node, "bash", "-ec", `sysctl net.ipv4.conf.{all,eth1}.rp_filter=1
+	netnstest.Shell(t, c.nodes[first].node, `sysctl net.ipv4.conf.{all,eth1}.rp_filter=1
 		nft 'table inet own { chain last { type filter hook forward priority 10; counter reject; }; }'`)
 	c.expect("doctor", 0, "warn firewall .*inet own last", "warn rp_filter .*eth1")
-	netnstest.Run(t, c.nodes[first].node, "sh", "-ec",
+	netnstest.Shell(t, c.nodes[first].node,
 		"sysctl net.ipv4.conf.all.rp_filter=2; nft insert rule inet own last ct status dnat accept")
 	c.expect("doctor", 0, "!firewall", "!rp_filter")
 
@@ -56,11 +56,11 @@ func TestAnAddressLeavesALinkWithoutCarrier(t *testing.T) {
 	netnstest.Run(t, c.nodes[first].node, "ip", "address", "flush", "dev", "eth1") // as NetworkManager does
 	reachedAt(second)
 	t.Log("the address moved after", time.Since(pulled))
-	c.expect("status", 0, "default/web "+lanNode(second)+"$", "link eth1.*no carrier")
+	c.expect("status -v", 0, "default/web "+lanNode(second)+"$", "link eth1.*no carrier")
 
 	netnstest.Run(t, client, "ip", "link", "set", lanNode(second), "down")
 	c.expect("doctor", 1, lanNode(first)+" is chosen.* its link eth1 has no carrier")
-	c.expect("explain "+lanAddress+":80 --from lan", 4, "its link eth1 has no carrier")
+	c.expect("explain -v "+lanAddress+":80 --from lan", 4, "its link eth1 has no carrier")
 	if got := c.nodes[first].get("127.0.0.1:10249/metrics"); !strings.Contains(got, "minato_address_unannounced{") {
 		t.Error("the metric of the alert is missing")
 	}
@@ -85,8 +85,8 @@ func TestAnAddressIsAnnouncedByTheNodeInItsSubnet(t *testing.T) {
 				c.startAgent(i, fmt.Sprint("agent-", i))
 			}
 
-			c.expect("status", 0, "default/web "+lanNode(attached)+"$", "!heartbeats")
-			await(t, func() error {
+			c.expect("status -v", 0, "default/web "+lanNode(attached)+"$", "!heartbeats")
+			poll.OK(t, func() error {
 				_, err := netnstest.EchoWithShortTimeout(client, "tcp", lanAddress+":80")
 				return err
 			})
@@ -111,7 +111,7 @@ func TestPodsReachTheAPIAtAnAddressThatAServiceHasToo(t *testing.T) {
 	netnstest.ServeTCP(t, control, "API", lanAddress+":6443")
 	w.api.Set(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "kubeadm-config"},
 		Data: map[string]string{"ClusterConfiguration": "controlPlaneEndpoint: " + lanAddress}})
-	w.runBalancer(nodeAddr).await("announcing a load balancer address")
+	w.runBalancer(nodeAddr).AwaitLog("announcing a load balancer address")
 	w.eventuallyAt(lanAddress+":80", one)
 	if answer, err := netnstest.Echo(w.pod, "tcp", lanAddress+":6443"); err != nil || answer.Name != "API" {
 		t.Errorf("got %+v, %v", answer, err)

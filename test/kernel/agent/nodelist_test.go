@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -17,6 +18,7 @@ import (
 	"minato/internal/source/nodelist"
 	"minato/test/kit/netnstest"
 	"minato/test/kit/podapi"
+	"minato/test/kit/poll"
 )
 
 // nodeWithStatus returns the Node of a machine on the LAN.
@@ -56,7 +58,7 @@ func TestInALargeClusterAnAgentNeverRequestsAllNodes(t *testing.T) {
 	controller := c.startPod(w, podapi.Pod("controller", "minato-system", "controller", lanNode(2)),
 		"--workload=controller", "--node-name", lanNode(2), "--components=proxy,loadbalancer")
 	var header nodelist.Header
-	await(t, func() (err error) {
+	poll.OK(t, func() (err error) {
 		header, err = w.nodeListHeader()
 		return err
 	})
@@ -74,29 +76,29 @@ func TestInALargeClusterAnAgentNeverRequestsAllNodes(t *testing.T) {
 
 	agent := c.startAgent(1, "agent", "--controller-dir", t.TempDir())
 	c.api.Set(nodeWithStatus(2, corev1.ConditionFalse))
-	await(t, isAnnounced(true))
+	poll.OK(t, isAnnounced(true))
 
 	// The taint reaches the agent through the controller.
 	leaving := nodeWithStatus(1, corev1.ConditionTrue)
 	leaving.Spec.Taints = []corev1.Taint{{Key: "ToBeDeletedByClusterAutoscaler"}}
 	c.api.Set(leaving, nodeWithStatus(2, corev1.ConditionTrue))
-	await(t, isAnnounced(false))
-	c.expect("status", 0, "!node list")
+	poll.OK(t, isAnnounced(false))
+	c.expect("status -v", 0, "!node list")
 
 	// A leaving node announces if no other node can, which is so once node2 has died with the controller.
-	controller.ended()
+	controller.Stop(os.Kill)
 	c.api.Set(nodeWithStatus(2, corev1.ConditionUnknown))
-	await(t, isAnnounced(true))
+	poll.OK(t, isAnnounced(true))
 
 	// Age the list instead of waiting, and let an agent start with it.
 	header.RenewedAt = time.Now().Add(-time.Hour)
 	stale := nodelist.EncodeHeader(header)
 	stale.Namespace = "minato-system"
 	c.api.Set(stale)
-	agent.ended()
+	agent.Stop(os.Kill)
 	c.startAgent(1, "agent", "--controller-dir", t.TempDir())
-	c.expect("status --node node1", 0, "warning: Nodes: minato-controller has not renewed the node list since")
-	await(t, isAnnounced(true))
+	c.expect("status -v --node node1", 0, "warning: Nodes: minato-controller has not renewed the node list since")
+	poll.OK(t, isAnnounced(true))
 
 	if n := fullRequests.Load(); n > 0 {
 		t.Errorf("the agents have requested all Nodes %d times", n)

@@ -9,9 +9,7 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -24,15 +22,16 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 
 	"minato/internal/statuswriter/deadnodes"
-	"minato/internal/sys/netns"
+	"minato/test/kit/agenttest"
 	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // lanCluster has machines on one LAN. Each reaches the API at its own loopback, so also without the LAN.
 type lanCluster struct {
 	t   *testing.T
-	lan netns.NS
+	lan netnstest.LAN
 	api *fakeapi.Server
 
 	mu        sync.Mutex
@@ -45,15 +44,10 @@ func lanNode(machine int) string { return fmt.Sprint("node", machine) }
 func (c *lanCluster) machine(i int) *world { return c.machineWith(i, c.keepSilentNodes) }
 
 func (c *lanCluster) machineWith(i int, api http.HandlerFunc) *world {
-	t := c.t
-	w := &world{t: t, node: netnstest.NewNamespace(t, lanNode(i)), api: c.api, state: t.TempDir(),
-		kubeconf: filepath.Join(t.TempDir(), "kubeconfig")}
-	netnstest.AddVethPair(t, w.node, "eth0", lanAddr(i)+"/24", c.lan, lanNode(i), "")
-	netnstest.Run(t, c.lan, "ip", "link", "set", lanNode(i), "master", "lan")
-	netnstest.Run(t, w.node, "sysctl", "-qw", "net.ipv4.ip_forward=1", "net.ipv4.conf.all.send_redirects=0")
-	w.stopAPI = w.serveAPI(w.node, "127.0.0.1:6443")
-	w.replaceAPI(api, false)
-	return w
+	node := c.lan.AddNode(lanNode(i), lanAddr(i)+"/24")
+	endpoint := fakeapi.Serve(c.t, node, "127.0.0.1:6443", api)
+	return &world{t: c.t, node: node, api: c.api, state: c.t.TempDir(), kubeconf: endpoint.Kubeconfig,
+		stopAPI: endpoint.Stop}
 }
 
 // keepSilentNodes is the API, which here does not forget the writes to one Lease.
@@ -72,7 +66,7 @@ func (c *lanCluster) keepSilentNodes(w http.ResponseWriter, r *http.Request) {
 
 // headless adds a headless Service with an endpoint on each of the first three nodes.
 func (c *lanCluster) headless(namespace, name string) {
-	slice := endpointSlice(name, 8080)
+	slice := fakeapi.EndpointSlice(name, 8080)
 	slice.Namespace = namespace
 	for i := 1; i <= 3; i++ {
 		slice.Endpoints = append(slice.Endpoints,
@@ -84,16 +78,13 @@ func (c *lanCluster) headless(namespace, name string) {
 
 // Four Nodes are Ready, and three have an agent. A DNS pod runs on another machine.
 func TestNodesWithoutAgentsAndSilentNodes(t *testing.T) {
-	c := &lanCluster{t: t, lan: netnstest.NewNamespace(t, "lan"), api: fakeapi.New()}
+	c := &lanCluster{t: t, lan: netnstest.NewLAN(t), api: fakeapi.New()}
 	c.api.Selectors = true
-	netnstest.Run(t, c.lan, "ip", "link", "add", "lan", "up", "type", "bridge")
 	const client, server = 10, 11
 	pod := c.machine(client)
 	netnstest.ServeTCP(t, c.machine(server).node, "server", lanAddr(server)+":8080")
 	for i := 1; i <= 4; i++ {
-		c.api.Set(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: lanNode(i)}, Status: corev1.NodeStatus{
-			Addresses:  []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: lanAddr(i)}},
-			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}}})
+		c.api.Set(fakeapi.ReadyNode(lanNode(i), lanAddr(i)))
 	}
 	c.headless("minato-system", "minato-agent")
 	c.headless("default", "db")
@@ -102,7 +93,7 @@ func TestNodesWithoutAgentsAndSilentNodes(t *testing.T) {
 	var balancers []string
 	for i := 200; i < 212; i++ {
 		name := fmt.Sprint("web", i)
-		c.api.Set(endpointSlice(name, 8080, lanAddr(server)), &corev1.Service{
+		c.api.Set(fakeapi.EndpointSlice(name, 8080, lanAddr(server)), &corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
 			Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, ClusterIP: fmt.Sprint("10.96.0.", i),
 				Ports: []corev1.ServicePort{{Port: 80}}},
@@ -110,14 +101,10 @@ func TestNodesWithoutAgentsAndSilentNodes(t *testing.T) {
 				Ingress: []corev1.LoadBalancerIngress{{IP: lanAddr(i)}}}}})
 		balancers = append(balancers, lanAddr(i)+":80")
 	}
-	key := filepath.Join(t.TempDir(), "key")
-	if err := os.WriteFile(key, []byte(strings.Repeat("k", 32)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	end := map[int]func(unix.Signal){}
+	end := map[int]func(os.Signal){}
 	for i := 1; i <= 3; i++ {
 		end[i] = c.machine(i).start("--node-name", lanNode(i), "--components", "proxy,loadbalancer",
-			"--heartbeat-key-file", key, "--agent-namespace", "minato-system")
+			"--heartbeat-key-file", agenttest.HeartbeatKey(t), "--agent-namespace", "minato-system")
 	}
 	pod.run("--workload", "dns", "--agent-namespace", "minato-system")
 
@@ -143,19 +130,19 @@ func TestNodesWithoutAgentsAndSilentNodes(t *testing.T) {
 			return nil
 		}
 	}
-	await(t, allAnswer)
-	await(t, resolves(1, 2, 3))
+	poll.OK(t, allAnswer)
+	poll.OK(t, resolves(1, 2, 3))
 	time.Sleep(time.Second) // all agents run, and only those that were heard can fall silent
 
-	netnstest.Run(t, c.lan, "ip", "link", "set", lanNode(1), "nomaster")
+	c.lan.Unplug(lanNode(1))
 	cut := time.Now()
-	await(t, resolves(2, 3))
+	poll.OK(t, resolves(2, 3))
 	t.Logf("the DNS pod left the node out after %s", time.Since(cut))
-	netnstest.Run(t, c.lan, "ip", "link", "set", lanNode(1), "master", "lan")
-	await(t, resolves(1, 2, 3))
+	c.lan.Plug(lanNode(1))
+	poll.OK(t, resolves(1, 2, 3))
 
 	end[3](unix.SIGKILL)
-	await(t, allAnswer) // so the others have noticed
+	poll.OK(t, allAnswer) // so the others have noticed
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if got := slices.Compact(c.published); !slices.Equal(got, []string{lanNode(1), ""}) {

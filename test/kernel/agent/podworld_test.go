@@ -4,16 +4,13 @@ package agent_test
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"maps"
 	"net/http"
 	"net/netip"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -28,7 +25,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/sys/netns"
+	"minato/test/kit/agenttest"
+	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // account is the API as one workload sees it. It records which rights the workload uses, and keeps its Lease.
@@ -47,24 +47,8 @@ type account struct {
 
 func (w *world) newAccount() *account {
 	w.t.Helper()
-	l, err := w.node.Listen(w.t.Context(), "tcp", nodeAddr+":0")
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	dir, err := os.MkdirTemp("", "minato-pod-") // other users may not enter t.TempDir
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	a := &account{api: w.api, kubeconfig: filepath.Join(dir, "kubeconfig"), rights: map[string]bool{},
-		patches: map[string]string{}}
-	server := &http.Server{Handler: a}
-	go server.Serve(l) // returns when the server is closed
-	w.t.Cleanup(func() { server.Close(); os.RemoveAll(dir) })
-	content := fmt.Sprintf("apiVersion: v1\nkind: Config\nclusters: [{name: c, cluster: {server: \"http://%s\"}}]\n"+
-		"contexts: [{name: c, context: {cluster: c}}]\ncurrent-context: c\n", l.Addr())
-	if err := cmp.Or(os.Chmod(dir, 0o755), os.WriteFile(a.kubeconfig, []byte(content), 0o644)); err != nil {
-		w.t.Fatal(err)
-	}
+	a := &account{api: w.api, rights: map[string]bool{}, patches: map[string]string{}}
+	a.kubeconfig = fakeapi.Serve(w.t, w.node, nodeAddr+":0", a).Kubeconfig
 	return a
 }
 
@@ -130,7 +114,7 @@ func (a *account) used() []string {
 // may create Leases and Events, and read which nodes are silent.
 func (a *account) usesOnly(t *testing.T, lease string, resources ...string) {
 	t.Helper()
-	await(t, func() error {
+	poll.OK(t, func() error {
 		if !slices.Contains(a.used(), "leases:"+lease) {
 			return fmt.Errorf("the workload has requested %v, but not the Lease %s", a.used(), lease)
 		}
@@ -146,45 +130,24 @@ func (a *account) usesOnly(t *testing.T, lease string, resources ...string) {
 
 // workloadPod is minato-agent as an ordinary pod: in a namespace of its own, and not as root.
 type workloadPod struct {
-	w     *world
-	ns    netns.NS
-	addr  string
-	cmd   *exec.Cmd
-	ended chan struct{}
+	*netnstest.Process
+	w    *world
+	ns   netns.NS
+	addr string
 }
 
 // startPod starts a pod with the address 10.244.NUMBER.2.
 func (w *world) startPod(number int, a *account, args ...string) *workloadPod {
 	w.t.Helper()
-	at, err := binary()
-	if err == nil {
-		err = os.Chmod(filepath.Dir(at), 0o755)
-	}
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	name := fmt.Sprint("pod", number)
-	p := &workloadPod{w: w, ns: netnstest.NewNamespace(w.t, name), addr: fmt.Sprintf("10.244.%d.2", number),
-		ended: make(chan struct{})}
-	netnstest.AddVethPair(w.t, w.node, name, fmt.Sprintf("10.244.%d.1/24", number), p.ns, "eth0", p.addr+"/24")
-	netnstest.Run(w.t, p.ns, "ip", "route", "add", "default", "via", fmt.Sprintf("10.244.%d.1", number))
-	netnstest.Run(w.t, p.ns, "sysctl", "-qw", "net.ipv4.ip_unprivileged_port_start=0")
-	var log strings.Builder
-	p.cmd = exec.Command(at, append([]string{"--kubeconfig", a.kubeconfig}, args...)...)
-	p.cmd.Env = []string{"POD_NAME=" + name, "POD_NAMESPACE=minato-system", "POD_IPS=" + p.addr, "NODE_NAME=node1"}
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65532, Gid: 65532}}
-	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = "/", &log, &log
-	if err := netnstest.Start(p.ns, p.cmd); err != nil {
-		w.t.Fatal(err)
-	}
-	go func() { defer close(p.ended); _ = p.cmd.Wait() }()
-	w.t.Cleanup(func() {
-		_ = p.cmd.Process.Kill()
-		if <-p.ended; w.t.Failed() {
-			w.t.Logf("%s:\n%s", name, log.String())
-		}
-	})
-	return p
+	name, addr := fmt.Sprint("pod", number), fmt.Sprintf("10.244.%d.2", number)
+	ns := netnstest.AddPod(w.t, w.node, name, addr, fmt.Sprintf("10.244.%d.1", number))
+	netnstest.Shell(w.t, ns, "sysctl -qw net.ipv4.ip_unprivileged_port_start=0")
+
+	cmd := exec.Command(agenttest.BinaryForAllUsers(w.t), append([]string{"--kubeconfig", a.kubeconfig}, args...)...)
+	cmd.Dir = "/"
+	cmd.Env = []string{"POD_NAME=" + name, "POD_NAMESPACE=minato-system", "POD_IPS=" + addr, "NODE_NAME=node1"}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65532, Gid: 65532}}
+	return &workloadPod{Process: netnstest.StartProcess(w.t, ns, cmd), w: w, ns: ns, addr: addr}
 }
 
 // probe asks from the node, as a kubelet does. It returns 0 without an answer.
@@ -201,7 +164,7 @@ func (p *workloadPod) probe(portAndPath string) (status int) {
 
 func (p *workloadPod) awaitStatus(portAndPath string, want int) {
 	p.w.t.Helper()
-	await(p.w.t, func() error {
+	poll.OK(p.w.t, func() error {
 		if got := p.probe(portAndPath); got != want {
 			return fmt.Errorf("%s:%s has status %d, want %d", p.addr, portAndPath, got, want)
 		}
@@ -229,7 +192,7 @@ func (p *workloadPod) endpoint(serving, terminating bool) discoveryv1.Endpoint {
 }
 
 func (s podService) set(endpoints ...discoveryv1.Endpoint) {
-	slice := endpointSlice(s.service.Name, 0)
+	slice := fakeapi.EndpointSlice(s.service.Name, 0)
 	slice.Namespace, slice.Ports, slice.Endpoints = s.service.Namespace, nil, endpoints
 	for _, p := range s.service.Spec.Ports {
 		slice.Ports = append(slice.Ports,
@@ -252,20 +215,18 @@ func (s podService) replace(old, next *workloadPod, clients ...func(context.Cont
 	}
 	time.Sleep(200 * time.Millisecond) // for flows and connections to the old pod
 	s.set(old.endpoint(true, false), next.endpoint(true, false))
-	if err := old.cmd.Process.Signal(unix.SIGTERM); err != nil {
-		t.Fatal(err)
-	}
+	old.Signal(unix.SIGTERM)
 	for killed := time.After(45 * time.Second); ; {
 		select {
 		case <-killed:
 			t.Fatal("the pod needs more than its grace period")
 		case <-time.After(300 * time.Millisecond):
 			s.set(old.endpoint(old.probe("10256/readyz") == http.StatusOK, true), next.endpoint(true, false))
-		case <-old.ended:
+		case <-old.Ended:
 			time.Sleep(300 * time.Millisecond) // the endpoint outlives the process
 			s.set(next.endpoint(true, false))
-			if !old.cmd.ProcessState.Success() {
-				t.Errorf("the pod has ended with %s", old.cmd.ProcessState)
+			if !old.ProcessState.Success() {
+				t.Errorf("the pod has ended with %s", old.ProcessState)
 			}
 			return
 		}

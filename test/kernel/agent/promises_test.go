@@ -17,7 +17,9 @@ import (
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/loadbalancer/announce/bgp"
 	"minato/internal/loadbalancer/announce/heartbeat"
+	"minato/test/kit/agenttest"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/promises"
 )
 
@@ -58,7 +60,7 @@ func TestPromisesOfMetricsThatAnAgentServes(t *testing.T) {
 			t.Errorf("%s exists", name)
 		}
 	}
-	await(t, func() error { // a request is counted after its answer
+	poll.OK(t, func() error { // a request is counted after its answer
 		today := promises.Set{}
 		today.AddMetrics("", w.get("127.0.0.1:10249/metrics"))
 		return promises.Check("metrics", today)
@@ -80,10 +82,7 @@ func TestPromisesOfMetricsThatCollectorsDescribe(t *testing.T) {
 }
 
 func TestPromisesOfExitCodes(t *testing.T) {
-	at, err := binary()
-	if err != nil {
-		t.Fatal(err)
-	}
+	at := agenttest.Binary(t)
 	today, node := promises.Set{}, netnstest.NewNamespace(t, "node")
 	for _, line := range []string{"--help", "--cleanup", "--no-such-flag", "--affinity-clients x", "argument",
 		"--config /no/such/file", "--started", "--kubeconfig /no/such/file"} {

@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/sys/netns"
+	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"
 )
 
@@ -36,7 +37,7 @@ func TestSourceRangesHoldAtEveryAddressOfTheProxy(t *testing.T) {
 	netnstest.Run(t, w.pod, "ip", "route", "add", nodeAddr, "dev", "eth0")
 	netnstest.Run(t, w.pod, "ip", "route", "add", clusterIP, "via", nodeAddr)
 	node := "node1"
-	slice := endpointSlice("minato-ingress", 10080)
+	slice := fakeapi.EndpointSlice("minato-ingress", 10080)
 	slice.Namespace = "kube-system"
 	slice.Endpoints = []discoveryv1.Endpoint{{Addresses: []string{nodeAddr}, NodeName: &node}}
 	ingress := w.ingress("all", "", plainHost)

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // As in a rolling update that is undone: the container of the first agent must not end meanwhile.
@@ -26,7 +27,7 @@ func TestAReplacedAgentComesBackWhenTheNewOneDies(t *testing.T) {
 	first := server()
 
 	endSecond := w.start()
-	await(t, func() error {
+	poll.OK(t, func() error {
 		if now := server(); now == first || strings.Count(now, "pid=") != 1 {
 			return fmt.Errorf("health checks are answered by %q", now)
 		}
@@ -61,7 +62,7 @@ func TestIngressWorksBesideAnotherProgramAtPort80(t *testing.T) {
 		&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "minato-ingress"},
 			Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.8", Ports: []corev1.ServicePort{{Port: 80}}}})
 	w.start("--components", "proxy,ingress")
-	await(t, func() error {
+	poll.OK(t, func() error {
 		conn, err := w.node.DialContext(t.Context(), "tcp", nodeAddr+":10080")
 		if err == nil {
 			conn.Close()

@@ -48,7 +48,7 @@ func (c *installation) expectReports(lan netns.NS) {
 		}
 	}
 
-	c.expect("flows --l7", 0, "^- - no route 1 request ", "!not watched",
+	c.expect("flows -v --l7", 0, "^- - no route 1 request ", "!not watched",
 		"^"+lanAddr(1)+" default/wbe unknown name .*did you mean default/web")
 	c.expect("flows --l7 --node node2 -o json", 0, `"node":"node2","reporter":"minato-system/ingress-1"`, "!wbe")
 

@@ -13,7 +13,9 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/testenv"
 )
 
@@ -21,7 +23,7 @@ import (
 func (w *world) awaitRanges(want ...string) {
 	w.t.Helper()
 	testenv.RequireBinary(w.t, "nft")
-	await(w.t, func() error {
+	poll.OK(w.t, func() error {
 		sets, err := netnstest.TryRun(w.node, "sh", "-ec", "nft list set ip minato range; nft list set ip6 minato range")
 		if got := regexp.MustCompile(`[0-9a-f.:]+/\d+`).FindAllString(sets, -1); err != nil || !slices.Equal(got, want) {
 			return fmt.Errorf("the ranges are %v, want %v: %v", got, want, err)
@@ -50,7 +52,7 @@ func TestARangeIsGuardedUnlessItHoldsAPartOfTheCluster(t *testing.T) {
 		Status: corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "fd00:96::7"}}}}
 	w.api.Set(late)
 	w.awaitRanges("10.96.0.0/16", "192.168.0.0/16")
-	w.api.Set(endpointSlice("kubernetes", 6443, "192.168.1.1"),
+	w.api.Set(fakeapi.EndpointSlice("kubernetes", 6443, "192.168.1.1"),
 		&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "kubernetes"},
 			Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.2", Ports: []corev1.ServicePort{{Port: 443}}}})
 	w.awaitRanges("10.96.0.0/16")
@@ -100,7 +102,7 @@ func TestAnAgentRepairsANodeThatARangeHasCutOff(t *testing.T) {
 		"add chain ip minato output { type filter hook output priority 0; }",
 		"add rule ip minato output ip daddr @range drop"}, "\n"))
 	a := w.run("--node-name=node1", "--components=proxy", "--service-cidr=10.96.0.0/12,192.168.0.0/16")
-	a.await("refused, because it holds the API server 192.168.1.1")
+	a.AwaitLog("refused, because it holds the API server 192.168.1.1")
 	w.eventually(one)
 	w.awaitRanges("10.96.0.0/12")
 }

@@ -5,11 +5,9 @@ package agent_test
 import (
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -21,70 +19,16 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
+	"minato/test/kit/agenttest"
+	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
-
-// logged is an agent whose log can be read while it runs.
-type logged struct {
-	t     *testing.T
-	file  string
-	ended chan struct{}
-}
-
-// run starts an agent with the kubeconfig and the state folder of the world, and otherwise only these arguments.
-func (w *world) run(args ...string) *logged {
-	w.t.Helper()
-	at, err := binary()
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	a := &logged{w.t, filepath.Join(w.t.TempDir(), "log"), make(chan struct{})}
-	log, err := os.Create(a.file)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	defer log.Close()
-	cmd := exec.Command(at, append([]string{"--kubeconfig", w.kubeconf, "--state-dir", w.state}, args...)...)
-	cmd.Stdout, cmd.Stderr = log, log
-	if err := netnstest.Start(w.node, cmd); err != nil {
-		w.t.Fatal(err)
-	}
-	go func() { _ = cmd.Wait(); close(a.ended) }()
-	w.t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		<-a.ended
-		if w.t.Failed() {
-			w.t.Log(a.log())
-		}
-	})
-	return a
-}
-
-func (a *logged) log() string {
-	text, _ := os.ReadFile(a.file)
-	return string(text)
-}
-
-// await waits until the log matches a pattern. The agent must still run.
-func (a *logged) await(pattern string) {
-	a.t.Helper()
-	await(a.t, func() error {
-		select {
-		case <-a.ended:
-			a.t.Fatal("the agent has ended")
-		default:
-		}
-		if !regexp.MustCompile(pattern).MatchString(a.log()) {
-			return fmt.Errorf("the log has no %s", pattern)
-		}
-		return nil
-	})
-}
 
 // awaitPorts waits until exactly the wanted ones among some ports are open on the node.
 func (w *world) awaitPorts(want map[string]bool) {
 	w.t.Helper()
-	await(w.t, func() error {
+	poll.OK(w.t, func() error {
 		open := netnstest.Run(w.t, w.node, "ss", "-Hltun")
 		for port, wanted := range want {
 			if strings.Contains(open, port+" ") != wanted {
@@ -145,9 +89,9 @@ func TestEveryCombinationOfComponentsRunsWithTheShippedConfiguration(t *testing.
 			w := newWorld(t)
 			w.endpoints(one)
 			a := w.run(shippedArgs(t, components)...)
-			a.await(`minato-agent runs.* components=` + strings.Join(components, ",") + `\n`)
+			a.AwaitLog(`minato-agent runs.* components=` + strings.Join(components, ",") + `\n`)
 			w.awaitPorts(map[string]bool{"*:10256": true, ":10249": true, heartbeatPort: true, ":10053": has["dns"]})
-			await(t, func() error {
+			poll.OK(t, func() error {
 				metrics := w.get("127.0.0.1:10249/metrics")
 				for component, sign := range map[string]string{"proxy": "minato_nftables_elements{",
 					"dns": "coredns_build_info{", "ingress": "minato_ingress_active_requests ",
@@ -161,7 +105,7 @@ func TestEveryCombinationOfComponentsRunsWithTheShippedConfiguration(t *testing.
 			if has["proxy"] {
 				w.eventually(one)
 			}
-			a.await("")
+			a.AwaitLog("")
 		})
 	}
 }
@@ -179,10 +123,7 @@ func TestHealthChecksAreAnsweredAtEveryAddress(t *testing.T) {
 }
 
 func TestTheAgentRunsWithoutAWritableStateFolder(t *testing.T) {
-	at, err := binary()
-	if err != nil {
-		t.Fatal(err)
-	}
+	at := agenttest.Binary(t)
 	for name, c := range map[string]struct {
 		flags  uintptr
 		folder string
@@ -200,11 +141,11 @@ func TestTheAgentRunsWithoutAWritableStateFolder(t *testing.T) {
 			w.state = folder
 			w.endpoints(one)
 			a := w.run("--node-name=node1")
-			a.await(`WARN msg="cannot write to the state folder.* folder=` + folder)
-			a.await("components=proxy,dns,loadbalancer,ingress")
+			a.AwaitLog(`WARN msg="cannot write to the state folder.* folder=` + folder)
+			a.AwaitLog("components=proxy,dns,loadbalancer,ingress")
 			w.eventually(one)
 			w.awaitPorts(map[string]bool{":10053": true, ":10256": true})
-			await(t, func() error {
+			poll.OK(t, func() error {
 				_, err := netnstest.TryRun(w.node, at, "--state-dir", folder, "--started")
 				return err
 			})
@@ -217,7 +158,7 @@ func TestTheAgentForwardsWithoutItsNodeAndDoesTheRestWhenItIsThere(t *testing.T)
 	w := newWorld(t)
 	w.endpoints(one)
 	a := w.run("--node-name=late")
-	a.await(`WARN msg="the cluster has no Node of this name.* node=late`)
+	a.AwaitLog(`WARN msg="the cluster has no Node of this name.* node=late`)
 	w.eventually(one)
 	w.awaitPorts(map[string]bool{":10256": true, ":10053": false})
 	w.api.Delete(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node1"}})
@@ -229,28 +170,24 @@ func TestTheAgentForwardsWithoutItsNodeAndDoesTheRestWhenItIsThere(t *testing.T)
 }
 
 // replaceAPI answers the requests for the API with a handler.
-func (w *world) replaceAPI(h http.HandlerFunc, tls bool) {
+func (w *world) replaceAPI(h http.HandlerFunc) {
 	w.t.Helper()
 	w.stopAPI()
-	var l net.Listener
-	await(w.t, func() (err error) { // a child of a parallel test has the old socket between its fork and exec
-		l, err = w.node.Listen(w.t.Context(), "tcp", "127.0.0.1:6443")
-		return err
-	})
-	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: h}}
-	w.t.Cleanup(s.Close)
-	if !tls {
-		s.Start()
-		return
-	}
-	s.StartTLS()
-	config, err := os.ReadFile(w.kubeconf)
-	if err == nil {
-		err = os.WriteFile(w.kubeconf, []byte(strings.Replace(string(config), "http:", "https:", 1)), 0o600)
-	}
+	fakeapi.Serve(w.t, w.node, "127.0.0.1:6443", h)
+}
+
+// useUnknownCertificate serves the API over TLS, with a certificate that the kubeconfig does not trust.
+func (w *world) useUnknownCertificate() {
+	w.t.Helper()
+	listener, err := w.node.Listen(w.t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
+	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: w.api}}
+	server.StartTLS()
+	w.t.Cleanup(server.Close)
+	w.kubeconf = fakeapi.WriteKubeconfig(w.t, server.URL)
 }
 
 func TestTheRightsOfKubeProxyAreEnoughWithoutAChoiceOfComponents(t *testing.T) {
@@ -263,9 +200,9 @@ func TestTheRightsOfKubeProxyAreEnoughWithoutAChoiceOfComponents(t *testing.T) {
 		} else {
 			out.WriteHeader(http.StatusForbidden)
 		}
-	}, false)
+	})
 	a := w.run("--node-name=node1")
-	a.await(`WARN msg="the account lacks the rights.* running=proxy\n`)
+	a.AwaitLog(`WARN msg="the account lacks the rights.* running=proxy\n`)
 	w.eventually(one)
 }
 
@@ -273,23 +210,23 @@ func TestAnAgentSaysWhyItCannotUseTheAPI(t *testing.T) {
 	for want, breakAPI := range map[string]func(*world){
 		"connection refused": func(w *world) { w.stopAPI() },
 		"no response": func(w *world) {
-			w.replaceAPI(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, false)
+			w.replaceAPI(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 		},
 		"401 Unauthorized": func(w *world) {
 			w.replaceAPI(func(out http.ResponseWriter, _ *http.Request) {
 				out.WriteHeader(http.StatusUnauthorized)
-			}, false)
+			})
 		},
-		"certificate signed by unknown authority": func(w *world) { w.replaceAPI(w.api.ServeHTTP, true) },
+		"certificate signed by unknown authority": (*world).useUnknownCertificate,
 	} {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
 			breakAPI(w)
 			a := w.run("--node-name=node1")
-			a.await(`WARN msg="[^"]*API[^"]*" address=127.0.0.1:6443 error=".*` + want)
+			a.AwaitLog(`WARN msg="[^"]*API[^"]*" address=127.0.0.1:6443 error=".*` + want)
 			w.awaitPorts(map[string]bool{":10256": true}) // by now, a dozen watches have failed, most of them twice
-			if log := a.log(); strings.Count(log, "\n") > 8 {
+			if log := a.Log(); strings.Count(log, "\n") > 8 {
 				t.Error("the log is flooded")
 			}
 		})

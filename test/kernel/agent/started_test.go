@@ -8,16 +8,14 @@ import (
 	"strings"
 	"testing"
 
+	"minato/test/kit/agenttest"
 	"minato/test/kit/netnstest"
 )
 
 // Abstract sockets have no permissions, so every program in the node's network can have the one for --started.
 func TestAnotherProgramCannotFailTheStartupProbe(t *testing.T) {
 	w := newWorld(t)
-	at, err := binary()
-	if err != nil {
-		t.Fatal(err)
-	}
+	at := agenttest.Binary(t)
 	container := exec.CommandContext(t.Context(), "unshare", "--pid", "--kill-child", "sh", "-c", `
 		readlink /proc/self/ns/pid; read go
 		"$0" --state-dir "$1" --kubeconfig "$2" --node-name node1 --components proxy &

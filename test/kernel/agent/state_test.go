@@ -12,7 +12,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"minato/test/kit/agenttest"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // forbid returns a function that makes the API refuse some verbs of one resource. Open watches go on.
@@ -29,16 +31,13 @@ func (w *world) forbid() (forbid func(resource, verbs string)) {
 			return
 		}
 		w.api.ServeHTTP(out, r)
-	}, false)
+	})
 	return func(resource, verbs string) { rule.Store(&[2]string{resource, verbs}) }
 }
 
 // started runs the startup probe.
 func (w *world) started() error {
-	at, err := binary()
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	at := agenttest.Binary(w.t)
 	return exec.Command(at, "--state-dir", w.state, "--started").Run()
 }
 
@@ -63,7 +62,7 @@ func TestAnAgentWithoutACompleteStateReplacesNoOther(t *testing.T) {
 			w.awaitHealthAndMetrics()
 			good := w.healthServer()
 			forbid(c.resource, c.verbs)
-			w.run("--node-name=node1", c.arg).await("does not replace the running one.*" + c.why)
+			w.run("--node-name=node1", c.arg).AwaitLog("does not replace the running one.*" + c.why)
 			w.endpoints(two)
 			w.eventually(two)
 			if now := w.healthServer(); now != good {
@@ -84,7 +83,7 @@ func TestAnAgentPassesItsProbesOnlyWithACompleteState(t *testing.T) {
 		t.Fatal(err)
 	}
 	args := []string{"--node-name=node1", "--components=proxy", "--heartbeat-key-file", key}
-	w.run(args...).await("not ready.*may not list endpointslices")
+	w.run(args...).AwaitLog("not ready.*may not list endpointslices")
 	w.awaitPorts(map[string]bool{":10256": true, heartbeatPort: false})
 	if got := w.get(nodeAddr + ":10256/readyz"); !strings.Contains(got, "may not list endpointslices") {
 		t.Errorf("/readyz: %s", got)
@@ -96,7 +95,7 @@ func TestAnAgentPassesItsProbesOnlyWithACompleteState(t *testing.T) {
 	forbid("", "")
 	w.run(args...) // the update that corrects the mistake
 	w.eventually(one)
-	await(t, func() error {
+	poll.OK(t, func() error {
 		if got := w.get(nodeAddr + ":10256/readyz"); got != "ok" {
 			return fmt.Errorf("/readyz: %s", got)
 		}

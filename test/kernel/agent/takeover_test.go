@@ -12,6 +12,9 @@ import (
 	"time"
 
 	networkingv1 "k8s.io/api/networking/v1"
+
+	"minato/test/kit/fakeapi"
+	"minato/test/kit/poll"
 )
 
 func TestAgentsAndPodsRouteAsIngressNginxAndReportFailures(t *testing.T) {
@@ -24,7 +27,7 @@ func TestAgentsAndPodsRouteAsIngressNginxAndReportFailures(t *testing.T) {
 	paths.Paths[0].Path, paths.Paths = "/", paths.Paths[:1]
 	open.Spec.Rules[0].HTTP.Paths[0].PathType = new(networkingv1.PathTypeImplementationSpecific)
 	root.Spec.IngressClassName, open.Spec.IngressClassName = new("nginx"), new("nginx")
-	w.api.Set(root, open, endpointSlice("mark", 9, one))
+	w.api.Set(root, open, fakeapi.EndpointSlice("mark", 9, one))
 
 	const takeOver = "--take-over-class=nginx"
 	ofAgent, ofPod := w.newAccount(), w.newAccount()
@@ -35,7 +38,7 @@ func TestAgentsAndPodsRouteAsIngressNginxAndReportFailures(t *testing.T) {
 			DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 				return w.pod.DialContext(ctx, network, at+":10080")
 			}}}
-		await(t, func() error {
+		poll.OK(t, func() error {
 			got, err := post(client, newHost, "/mark")
 			a.mu.Lock()
 			defer a.mu.Unlock()

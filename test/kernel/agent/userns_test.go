@@ -10,22 +10,21 @@ import (
 	"testing"
 
 	"minato/internal/sys/netns"
+	"minato/test/kit/agenttest"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // As on the nodes of rootless clusters.
 func TestTheAgentRunsInAUserNamespace(t *testing.T) {
 	t.Parallel()
-	at, err := binary()
-	if err != nil {
-		t.Fatal(err)
-	}
+	at := agenttest.Binary(t)
 	w := newWorld(t)
 	w.endpoints(one)
 	agent := exec.Command("unshare", "--map-root-user", "--net", "sh", "-ec", `
-		ip link set lo up; ip address add $3 dev lo; ip address add $4 dev lo; ip route add default dev lo src $3
-		echo; read go
-		exec "$0" --state-dir "$1" --kubeconfig "$2" --node-name node1`, at, w.state, w.kubeconf, nodeAddr, one)
+		ip link set lo up; ip address add $2 dev lo; ip address add $3 dev lo; ip route add default dev lo src $2
+		echo; read kubeconfig
+		exec "$0" --state-dir "$1" --kubeconfig "$kubeconfig" --node-name node1`, at, w.state, nodeAddr, one)
 	var log strings.Builder
 	agent.Stderr = &log
 	in, err := agent.StdinPipe()
@@ -51,7 +50,7 @@ func TestTheAgentRunsInAUserNamespace(t *testing.T) {
 	w.node = netns.FromPath(fmt.Sprintf("/proc/%d/ns/net", agent.Process.Pid))
 	w.serveAPI(w.node, "127.0.0.1:6443")
 	netnstest.ServeTCP(t, w.node, one, one+":8080")
-	fmt.Fprintln(in)
+	fmt.Fprintln(in, w.kubeconf)
 	w.eventually(one)
-	await(t, w.started)
+	poll.OK(t, w.started)
 }

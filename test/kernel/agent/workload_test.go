@@ -24,8 +24,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"minato/internal/dns/server"
+	"minato/test/kit/fakeapi"
 	"minato/test/kit/load"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 func servicePort(name string, protocol corev1.Protocol, port, target int32) corev1.ServicePort {
@@ -34,9 +36,9 @@ func servicePort(name string, protocol corev1.Protocol, port, target int32) core
 
 // useSource makes the client pod send from an address outside of its Node's podCIDR.
 func (w *world) useSource(addr string) {
-	netnstest.Run(w.t, w.pod, strings.Fields("ip address add "+addr+"/32 dev eth0")...)
-	netnstest.Run(w.t, w.node, strings.Fields("ip route add "+addr+" dev pod")...)
-	netnstest.Run(w.t, w.pod, strings.Fields("ip route replace default via "+nodeAddr+" dev eth0 onlink src "+addr)...)
+	netnstest.Shell(w.t, w.pod, "ip address add "+addr+"/32 dev eth0")
+	netnstest.Shell(w.t, w.node, "ip route add "+addr+" dev pod")
+	netnstest.Shell(w.t, w.pod, "ip route replace default via "+nodeAddr+" dev eth0 onlink src "+addr)
 }
 
 func corefile(text string) *corev1.ConfigMap {
@@ -102,7 +104,7 @@ func TestDNSPods(t *testing.T) {
 		t.Errorf("without EndpointSlices, /readyz has status %d", got)
 	}
 	a.forbid("")
-	await(t, func() error {
+	poll.OK(t, func() error {
 		if got := w.get(old.addr + ":10256/readyz"); !strings.Contains(got, "the Corefile has an error") {
 			return fmt.Errorf("with a broken Corefile, /readyz says %q", got)
 		}
@@ -161,14 +163,14 @@ func TestADNSContainerThatRestartsWithoutTheAPIAnswersAsBefore(t *testing.T) {
 		t.Fatal(err)
 	}
 	first := w.startPod(2, a, "--workload=dns", "--state-dir="+state)
-	await(t, func() error { _, err := os.Stat(filepath.Join(state, "names")); return err })
-	_ = first.cmd.Process.Kill()
+	poll.OK(t, func() error { _, err := os.Stat(filepath.Join(state, "names")); return err })
+	first.Stop(os.Kill)
 	a.forbid("services")
 	second := w.startPod(3, a, "--workload=dns", "--state-dir="+state)
 	q := &load.Questions{From: load.Source{NS: w.node, DNS: second.addr + ":53"},
 		Names: map[string]string{webName: netip.MustParseAddrPort(vip).Addr().String(), "nas.example.": "192.0.2.7"}}
 	for name := range q.Names {
-		await(t, func() error { return q.Ask(name) })
+		poll.OK(t, func() error { return q.Ask(name) })
 	}
 	second.awaitStatus("10256/readyz", http.StatusServiceUnavailable) // so a pod that alone lacks the API gets no queries
 }
@@ -198,7 +200,7 @@ func TestAForbiddenWatchOfPodsAffectsOnlyTheirNames(t *testing.T) {
 		t.Error(err)
 	}
 	a.forbid("")
-	await(t, func() error {
+	poll.OK(t, func() error {
 		return cmp.Or(expect("10-244-7-7.shop.pod.cluster.local", "[10.244.7.7] <nil>"),
 			expect("10-244-7-8.shop.pod.cluster.local", "[] <nil>"), expect("10-244-7-7.default.pod.cluster.local", "[] <nil>"))
 	})
@@ -206,7 +208,7 @@ func TestAForbiddenWatchOfPodsAffectsOnlyTheirNames(t *testing.T) {
 
 // silentNodeIsLeftOut checks that a DNS pod follows the Lease of the agents.
 func (w *world) silentNodeIsLeftOut(from load.Source) {
-	slice, nodes := endpointSlice("headless", 8080, "10.244.8.1", "10.244.9.1"), []string{"node8", "node9"}
+	slice, nodes := fakeapi.EndpointSlice("headless", 8080, "10.244.8.1", "10.244.9.1"), []string{"node8", "node9"}
 	for i := range nodes {
 		slice.Endpoints[i].NodeName = &nodes[i]
 	}
@@ -215,7 +217,7 @@ func (w *world) silentNodeIsLeftOut(from load.Source) {
 		&coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: "minato-system", Name: "minato-nodes",
 			Annotations: map[string]string{"minato.io/silent-nodes": "node9"}},
 			Spec: coordinationv1.LeaseSpec{RenewTime: &metav1.MicroTime{Time: time.Now()}}})
-	await(w.t, func() error {
+	poll.OK(w.t, func() error {
 		got, err := server.LookupAddrs(w.t.Context(), from.NS, netip.MustParseAddrPort(from.DNS),
 			"headless.default.svc.cluster.local.")
 		if fmt.Sprint(got) != "[10.244.8.1]" {
@@ -234,7 +236,7 @@ func TestAgentsAnswerPodsOutsideOfTheirNodesRange(t *testing.T) {
 	q.From.DNS = nodeAddr + ":10053"
 	for _, source := range []string{"100.64.0.5", "198.51.100.5"} {
 		w.useSource(source)
-		netnstest.Run(t, w.pod, strings.Fields("ip route replace "+nodeAddr+" dev eth0 src "+source)...)
+		netnstest.Shell(t, w.pod, "ip route replace "+nodeAddr+" dev eth0 src "+source)
 		if err := q.Ask(webName); err != nil {
 			t.Errorf("a pod with the address %s gets %v", source, err)
 		}
@@ -291,7 +293,7 @@ func TestIngressPods(t *testing.T) {
 		&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: site(0)},
 			Spec: corev1.ServiceSpec{ClusterIP: "10.96.1.1", InternalTrafficPolicy: &local,
 				Ports: []corev1.ServicePort{{Port: 80}}}},
-		endpointSlice(site(0), firstPort, one))
+		fakeapi.EndpointSlice(site(0), firstPort, one))
 	service.set(old.endpoint(true, false))
 	client := func(keepAlive bool) *http.Client {
 		return &http.Client{Timeout: time.Minute,
@@ -303,11 +305,11 @@ func TestIngressPods(t *testing.T) {
 		}
 		return nil
 	}
-	await(t, func() error { return request(&http.Client{Timeout: time.Second, Transport: client(false).Transport}) })
+	poll.OK(t, func() error { return request(&http.Client{Timeout: time.Second, Transport: client(false).Transport}) })
 	if got, err := post(client(false), plainHost, "/"+site(0)); !strings.HasPrefix(got, "404") {
 		t.Errorf("an Ingress of another class gets %q, %v", got, err)
 	}
-	await(t, func() error {
+	poll.OK(t, func() error {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		if len(a.patches) != 1 || !strings.Contains(a.patches["own"], `"10.96.0.9"`) {
@@ -342,7 +344,7 @@ func TestTheAgentOfTheNewLayoutReadsNothingOfDNSAndIngress(t *testing.T) {
 	w := newWorld(t)
 	a := w.newAccount()
 	w.start("--components", "proxy,loadbalancer", "--kubeconfig", a.kubeconfig)
-	await(t, func() error {
+	poll.OK(t, func() error {
 		if !strings.Contains(fmt.Sprint(a.used()), "leases:kube-system/minato ") {
 			return fmt.Errorf("the agent has requested %v, but not its Lease", a.used())
 		}

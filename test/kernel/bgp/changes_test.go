@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"minato/internal/loadbalancer/announce/bgp"
+	"minato/test/kit/netnstest"
 	"minato/test/kit/router"
 )
 
@@ -89,10 +90,10 @@ func TestTheLastNotificationStaysWhileThePeerRefusesConnections(t *testing.T) {
 func TestTheNextHopFollowsTheAddressOfTheLink(t *testing.T) {
 	forRouters(t, router.AllKinds, func(s *site, kind router.Kind) {
 		s.session.DualStack = true
-		s.run(s.nodeNS, "ip -6 address flush dev eth0 scope global")
+		netnstest.Shell(s.t, s.nodeNS, "ip -6 address flush dev eth0 scope global")
 		s.start(kind)
 		before := s.awaitSession("^up=true bfd= routes=1: IPv6 routes are not sent")
-		s.run(s.nodeNS, "ip address add "+node6+"/64 dev eth0")
+		netnstest.Shell(s.t, s.nodeNS, "ip address add "+node6+"/64 dev eth0")
 		s.router.AwaitRoutes(plain, plain6)
 		if after := s.awaitSession("^up=true bfd= routes=2: $"); !after.Since.Equal(before.Since) {
 			s.t.Errorf("the session was %+v, and is %+v", before, after)

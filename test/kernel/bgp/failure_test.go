@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/model"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/router"
 )
 
@@ -54,7 +55,7 @@ func TestASessionThatWorksInPartSaysWhatIsMissing(t *testing.T) {
 	for want, edit := range map[string]func(*site){
 		"IPv6 routes are not sent: the link with 172.30.0.11 has no address of this family": func(s *site) {
 			s.session.DualStack = true
-			s.run(s.nodeNS, "ip -6 address flush dev eth0 scope global")
+			netnstest.Shell(s.t, s.nodeNS, "ip -6 address flush dev eth0 scope global")
 		},
 		"the peer does not offer graceful restart": func(s *site) {
 			s.session.GracefulRestart, s.neighbor.Lines = true, []string{"graceful restart off"}
@@ -106,7 +107,7 @@ func TestAPeerThatRestartsOrFlapsGetsItsRoutesBackAndHarmsNoOther(t *testing.T) 
 			if _, err := s.router.Ask(map[router.Kind]string{router.BIRD: "restart node1", router.FRR: "clear bgp *"}[kind]); err != nil {
 				s.t.Fatal(err)
 			}
-			s.await(func() error {
+			poll.OK(s.t, func() error {
 				if now := s.speaker.Sessions()[0]; now.Since.Equal(up.Since) {
 					return fmt.Errorf("the session has not ended: %+v", now)
 				}
@@ -137,7 +138,7 @@ func TestTheRoutesOfAPeerAreNeitherUsedNorPassedOn(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.config.Routes = 100_000
-	kernel := s.run(s.nodeNS, "ip -4 route show table all")
+	kernel := netnstest.Shell(s.t, s.nodeNS, "ip -4 route show table all")
 	s.start(router.BIRD)
 	before := s.awaitSession("^up=true")
 	s.awaitAnswer(showNeighbor[router.BIRD], "1 imported, 100000 exported")
@@ -147,7 +148,7 @@ func TestTheRoutesOfAPeerAreNeitherUsedNorPassedOn(t *testing.T) {
 	if after := s.speaker.Sessions()[0]; !after.Since.Equal(before.Since) {
 		t.Errorf("the session was %+v, and is %+v", before, after)
 	}
-	if now := s.run(s.nodeNS, "ip -4 route show table all"); now != kernel {
+	if now := netnstest.Shell(s.t, s.nodeNS, "ip -4 route show table all"); now != kernel {
 		t.Errorf("the node's routes have changed:\n%s", netnstest.Diff(kernel, now))
 	}
 }
@@ -157,7 +158,7 @@ func TestOnlyBFDListensAndOnlyWhileAPeerNeedsIt(t *testing.T) {
 	s := newSite(t)
 	awaitSockets := func(flags, pattern string) {
 		t.Helper()
-		s.await(func() error { return match("ss", s.run(s.nodeNS, "ss -H -n "+flags), pattern) })
+		poll.OK(s.t, func() error { return match("ss", netnstest.Shell(s.t, s.nodeNS, "ss -H -n "+flags), pattern) })
 	}
 	s.peer.Nodes = model.Selectors{{{Key: "rack"}}}
 	s.start(router.BIRD)

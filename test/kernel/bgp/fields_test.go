@@ -11,6 +11,7 @@ import (
 
 	"minato/internal/model"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/router"
 )
 
@@ -23,9 +24,9 @@ func (s *site) internal() { s.session.PeerASN, s.config.ASN = nodeASN, nodeASN }
 func (s *site) distant() {
 	far := netnstest.NewNamespace(s.t, "far")
 	netnstest.AddVethPair(s.t, s.routerNS, "far", "172.31.0.2/24", far, "lan", "172.31.0.1/24")
-	s.run(s.routerNS, "sysctl -qw net.ipv4.ip_forward=1")
-	s.run(far, "ip route add default via 172.31.0.2")
-	s.run(s.nodeNS, "ip route add 172.31.0.0/24 via "+router4)
+	netnstest.Shell(s.t, s.routerNS, "sysctl -qw net.ipv4.ip_forward=1")
+	netnstest.Shell(s.t, far, "ip route add default via 172.31.0.2")
+	netnstest.Shell(s.t, s.nodeNS, "ip route add 172.31.0.0/24 via "+router4)
 	s.routerNS, s.session.Addr, s.session.MultiHop, s.neighbor.MultiHop = far, addr("172.31.0.1"), true, true
 }
 
@@ -45,7 +46,7 @@ func TestEachFieldReachesTheRouter(t *testing.T) {
 			want: []string{plain, plain6}},
 		{name: "both families on a link without IPv4", edit: func(s *site) {
 			s.overIPv6()
-			s.run(s.nodeNS, "ip -4 address flush dev eth0")
+			netnstest.Shell(s.t, s.nodeNS, "ip -4 address flush dev eth0")
 			s.session.DualStack, s.neighbor.IPv6Hops = true, true
 		}, want: []string{web4 + "/32 via " + node6 + " IGP path=[64500] pref=100", plain6}},
 		{name: "4-byte AS numbers", edit: func(s *site) {
@@ -69,11 +70,11 @@ func TestEachFieldReachesTheRouter(t *testing.T) {
 		}, want: []string{plain6}},
 		{name: "another port", edit: func(s *site) { s.session.Port, s.config.Port = 1790, 1790 }, want: []string{plain}},
 		{name: "a source address", edit: func(s *site) {
-			s.run(s.nodeNS, "ip address add 172.30.0.77/24 dev eth0")
+			netnstest.Shell(s.t, s.nodeNS, "ip address add 172.30.0.77/24 dev eth0")
 			s.session.Source, s.neighbor.Addr = addr("172.30.0.77"), "172.30.0.77"
 		}, want: []string{web4 + "/32 via 172.30.0.77 IGP path=[64500] pref=100"}},
 		{name: "a device, as for a VRF", edit: func(s *site) {
-			s.run(s.nodeNS, "ip route add "+router4+"/32 dev lo") // only a socket that is bound to eth0 ignores it
+			netnstest.Shell(s.t, s.nodeNS, "ip route add "+router4+"/32 dev lo") // only a socket that is bound to eth0 ignores it
 			s.session.VRF = "eth0"
 		}, want: []string{plain}},
 		{name: "several hops", edit: (*site).distant, want: []string{plain}},
@@ -121,18 +122,18 @@ func TestEachFieldReachesTheRouter(t *testing.T) {
 func TestAnUnnumberedPeerGetsBothFamilies(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.run(s.nodeNS, "ip address flush dev eth0")
-	s.run(s.nodeNS, "ip address add fe80::11/64 dev eth0")
-	s.run(s.routerNS, "ip address flush dev lan scope global")
-	s.run(s.routerNS, "sysctl -qw net.ipv6.conf.all.forwarding=1")
+	netnstest.Shell(s.t, s.nodeNS, "ip address flush dev eth0")
+	netnstest.Shell(s.t, s.nodeNS, "ip address add fe80::11/64 dev eth0")
+	netnstest.Shell(s.t, s.routerNS, "ip address flush dev lan scope global")
+	netnstest.Shell(s.t, s.routerNS, "sysctl -qw net.ipv6.conf.all.forwarding=1")
 	s.session.Addr, s.session.Interface, s.neighbor.Interface = netip.Addr{}, "eth0", "lan"
 	s.withBFD()
 	s.start(router.FRR)
 	const via = " via fe80::11 IGP path=[64500] pref=100"
 	s.router.AwaitRoutes(web4+"/32"+via, web6+"/128"+via)
 	s.awaitSession("^up=true bfd=up routes=2: $")
-	s.await(func() error {
-		return match("the kernel", s.run(s.routerNS, "ip route show "+web4), "via inet6 fe80::11")
+	poll.OK(s.t, func() error {
+		return match("the kernel", netnstest.Shell(s.t, s.routerNS, "ip route show "+web4), "via inet6 fe80::11")
 	})
 }
 

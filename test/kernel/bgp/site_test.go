@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"net/netip"
 	"regexp"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -20,6 +19,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/router"
 )
 
@@ -82,17 +82,12 @@ func newSite(t *testing.T) *site {
 	s.peer, s.ad, s.neighbor = &s.balancing.Peers[0], &s.balancing.Pools[0].BGPAdvertisements[0], &s.config.Neighbors[0]
 	s.session = &s.peer.Session
 	for _, ns := range []netns.NS{s.nodeNS, s.routerNS} {
-		s.run(ns, "sysctl -qw net.ipv6.conf.default.accept_dad=0 net.ipv6.conf.all.accept_dad=0")
+		netnstest.Shell(s.t, ns, "sysctl -qw net.ipv6.conf.default.accept_dad=0 net.ipv6.conf.all.accept_dad=0")
 	}
 	netnstest.AddVethPair(t, s.nodeNS, "eth0", node4+"/24", s.routerNS, "lan", router4+"/24")
-	s.run(s.nodeNS, "ip address add "+node6+"/64 dev eth0")
-	s.run(s.routerNS, "ip address add "+router6+"/64 dev lan")
+	netnstest.Shell(s.t, s.nodeNS, "ip address add "+node6+"/64 dev eth0")
+	netnstest.Shell(s.t, s.routerNS, "ip address add "+router6+"/64 dev lan")
 	return s
-}
-
-func (s *site) run(ns netns.NS, line string) string {
-	s.t.Helper()
-	return netnstest.Run(s.t, ns, strings.Fields(line)...)
 }
 
 func prefixRange(text string) model.AddrRange {
@@ -168,23 +163,10 @@ func (s *site) apply() {
 	}
 }
 
-func (s *site) await(check func() error) {
-	s.t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			s.t.Fatal(err)
-		}
-	}
-}
-
 // awaitSession waits until the first session matches a pattern for text like "up=true bfd=up routes=1: REASON".
 func (s *site) awaitSession(pattern string) (state status.BGPSession) {
 	s.t.Helper()
-	s.await(func() error {
+	poll.OK(s.t, func() error {
 		state = s.speaker.Sessions()[0]
 		text := fmt.Sprintf("up=%t bfd=%s routes=%d: %s", state.Up, state.BFD, state.Routes, state.Reason)
 		return match("the session", text, pattern)
@@ -195,7 +177,7 @@ func (s *site) awaitSession(pattern string) (state status.BGPSession) {
 // awaitAnswer waits until the router's answer to the command for its kind matches a pattern.
 func (s *site) awaitAnswer(command, pattern string) {
 	s.t.Helper()
-	s.await(func() error {
+	poll.OK(s.t, func() error {
 		text, err := s.router.Ask(command)
 		if err != nil {
 			return err

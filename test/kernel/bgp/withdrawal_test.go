@@ -11,6 +11,8 @@ import (
 
 	"minato/internal/loadbalancer/announce/bgp"
 	"minato/internal/model"
+	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/router"
 )
 
@@ -102,7 +104,9 @@ func TestChangedAttributesNeedNoWithdrawalAndARefreshRepeatsThem(t *testing.T) {
 
 // watchKernel returns a function that reports whether the router's kernel has lost a route since.
 func (s *site) watchKernel() (lost func() bool) {
-	s.await(func() error { return match("the kernel", s.run(s.routerNS, "ip route show "+web4), node4) })
+	poll.OK(s.t, func() error {
+		return match("the kernel", netnstest.Shell(s.t, s.routerNS, "ip route show "+web4), node4)
+	})
 	return s.router.WatchKernel(web4 + "/32")
 }
 

@@ -14,6 +14,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // visitors are machines behind the one outside. Each has an address of its own, and so an affinity.
@@ -26,7 +27,7 @@ func (w *world) visitors(n int) visitors {
 	v := visitors{w: w}
 	for i := range n {
 		a := netip.AddrFrom4([4]byte{192, 0, 2, byte(10 + i)})
-		w.run(w.outside, "ip address add "+a.String()+"/32 dev lo")
+		netnstest.Shell(w.t, w.outside, "ip address add "+a.String()+"/32 dev lo")
 		v.addrs = append(v.addrs, a)
 	}
 	return v
@@ -47,13 +48,13 @@ func (v visitors) visit(to string) (names []string) {
 
 func visit(from netns.NS, source netip.Addr, to string) (name string, err error) {
 	err = from.Do(func() error {
-		d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0)), Timeout: netnstest.LongTimeout}
+		d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0)), Timeout: poll.Timeout}
 		c, err := d.DialContext(context.Background(), "tcp", to)
 		if err != nil {
 			return err
 		}
 		defer c.Close()
-		c.SetDeadline(time.Now().Add(netnstest.LongTimeout))
+		c.SetDeadline(time.Now().Add(poll.Timeout))
 		_, err = fmt.Fscan(c, &name)
 		return err
 	})
@@ -121,7 +122,7 @@ func TestAffinityLastsFromTheLastConnection(t *testing.T) {
 		}
 		last = round
 	}
-	for deadline := time.Now().Add(netnstest.LongTimeout); w.remembered() > 0; time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(poll.Timeout); w.remembered() > 0; time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d clients are remembered long after their last connection", w.remembered())
 		}
@@ -145,7 +146,7 @@ func TestAffinityIsOfOneServicePort(t *testing.T) {
 			}
 		}
 	}
-	w.run(w.outside, "ip route add 172.30.0.200/32 via "+nodeAddr)
+	netnstest.Shell(w.t, w.outside, "ip route add 172.30.0.200/32 via "+nodeAddr)
 	w.apply(w.service("web", 1, second, threePods...))
 	first := v.visit(nodeAddr + ":30001")
 	other := v.visit(nodeAddr + ":30081")

@@ -29,38 +29,12 @@ func (w *world) configure(s *model.KubeProxySettings) {
 	w.apply()
 }
 
-// Earlier agents had a NodePort at each address of the Node, as `minato up` has.
-func TestFlowsToNodePortsSurviveAChangeOfTheRulesInBothDirections(t *testing.T) {
-	w := newWorld(t)
-	w.serve(2)
-	w.apply(w.service("web", 1, nil, "10.244.1.2"))
-	c := w.client(t, w.outside, nodeAddr+":30001")
-	source := func() string { // a new flow would get another port
-		t.Helper()
-		buf := make([]byte, 100)
-		c.expect("10.244.1.2")
-		_, err := c.Write([]byte("who?"))
-		n, failed := c.Read(buf)
-		if err != nil || failed != nil {
-			t.Fatal(err, failed)
-		}
-		return string(buf[:n])
-	}
-	first := source()
-	for _, s := range []*model.KubeProxySettings{{}, nil} {
-		w.configure(s)
-		if now := source(); now != first {
-			t.Errorf("with settings %v the flow is %s, and was %s", s, now, first)
-		}
-	}
-}
-
 func TestNodePortsAtAllAddresses(t *testing.T) {
 	const floating, external = "172.30.0.77", "203.0.113.5"
 	w := newWorld(t)
 	w.serve(2, 3, 4)
 	w.configure(&model.KubeProxySettings{})
-	w.run(w.node, "ip route add local "+floating+" dev lo") // as the guest agents of clouds do
+	netnstest.Shell(w.t, w.node, "ip route add local "+floating+" dev lo") // as the guest agents of clouds do
 	other := w.service("other", 2, func(s *model.Service) {
 		s.Frontends = append(s.Frontends, model.Frontend{Addr: netip.MustParseAddrPort(external + ":30001"),
 			Protocol: model.UDP, Kind: model.ExternalIP, PortName: model.UDP.String()})
@@ -90,7 +64,7 @@ func TestNodePortsAtAllAddresses(t *testing.T) {
 		netnstest.MustEcho(t, w.outside, "tcp", at+":30001")
 	}
 
-	w.run(w.node, "nft list ruleset")
+	netnstest.Shell(w.t, w.node, "nft list ruleset")
 	if d := w.differences(); len(d) > 0 {
 		t.Error(d)
 	}
@@ -111,11 +85,11 @@ func TestAgentThatKnowsNothingOfPodsKeepsTheirAddresses(t *testing.T) {
 	}
 
 	// The agent also runs on the nodes of `minato up`, whose pod links have names like this one.
-	w.run(w.node, "ip link set pod2 down", "ip link set pod2 name pod0123456789ab up",
+	netnstest.Shell(w.t, w.node, "ip link set pod2 down", "ip link set pod2 name pod0123456789ab up",
 		"ip route replace 10.244.1.2 dev pod0123456789ab")
 	w.configure(&model.KubeProxySettings{DetectLocal: model.LocalByBridge, BridgeInterface: "pod0123456789ab"})
 	if a := netnstest.MustEcho(t, w.outside, "tcp", "10.96.0.1:80"); a.Peer.String() != nodeAddr {
 		t.Errorf("a client from outside is seen as %s", a.Peer)
 	}
-	w.run(w.node, "nft list ruleset")
+	netnstest.Shell(w.t, w.node, "nft list ruleset")
 }

@@ -15,7 +15,7 @@ import (
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/dataplane/nftables/rules"
 	"minato/internal/sys/nfnl"
-	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // records gathers what is logged.
@@ -91,7 +91,7 @@ func (w *world) running(clients int, counts bool) (log *records) {
 // problem waits until the applier says something, or nothing any more.
 func (w *world) problem(want string) {
 	w.t.Helper()
-	for deadline := time.Now().Add(netnstest.LongTimeout); ; time.Sleep(50 * time.Millisecond) {
+	for deadline := time.Now().Add(poll.Timeout); ; time.Sleep(50 * time.Millisecond) {
 		got := w.dp.AffinityWarning()
 		if strings.Contains(got, want) && (want != "" || got == "") {
 			return
@@ -107,7 +107,7 @@ func (w *world) problem(want string) {
 func (v visitors) visitUntilFull(to string) {
 	v.w.t.Helper()
 	want := fmt.Sprintf("no room for more than %d clients", len(v.addrs)-1)
-	for deadline := time.Now().Add(netnstest.LongTimeout); !strings.Contains(v.w.dp.AffinityWarning(), want); {
+	for deadline := time.Now().Add(poll.Timeout); !strings.Contains(v.w.dp.AffinityWarning(), want); {
 		v.visit(to)
 		if time.Now().After(deadline) {
 			v.w.t.Fatalf("the applier says %q, want %q", v.w.dp.AffinityWarning(), want)

@@ -17,6 +17,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/nfnl"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/testenv"
 )
 
@@ -150,7 +151,7 @@ func TestTamperingIsFoundAndRepaired(t *testing.T) {
 			if d := w.differences(); len(d) > 0 {
 				t.Fatalf("before: %v", d)
 			}
-			w.run(w.node, c.command)
+			netnstest.Shell(w.t, w.node, c.command)
 			if !strings.Contains(fmt.Sprint(w.differences()), c.says) {
 				t.Errorf("got %v, want %q", w.differences(), c.says)
 			}
@@ -168,7 +169,7 @@ func TestTamperingIsFoundAndRepaired(t *testing.T) {
 // observed looks for changes by others, until it is time for that.
 func (w *world) observed(want bool) {
 	w.t.Helper()
-	for deadline := time.Now().Add(netnstest.LongTimeout); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(poll.Timeout); ; time.Sleep(10 * time.Millisecond) {
 		differs, err := w.dp.DetectDrift(context.Background())
 		switch {
 		case err != nil:
@@ -188,7 +189,7 @@ func TestObservingAgainFindsLaterTampering(t *testing.T) {
 	w.observed(false)
 	w.apply(w.service("web", 1, nil, "10.244.1.2", "10.244.1.3")) // own changes in between
 	w.observed(false)
-	w.run(w.node, "nft flush map ip minato ep")
+	netnstest.Shell(w.t, w.node, "nft flush map ip minato ep")
 	w.observed(true)
 	w.programmed()
 	netnstest.MustEcho(t, w.node, "tcp", "10.96.0.1:80")
@@ -200,7 +201,7 @@ func TestTamperingJustBeforeACommitIsFound(t *testing.T) {
 	w.serve(2, 3)
 	w.apply(w.service("web", 1, nil, "10.244.1.2"), w.service("other", 2, nil, "10.244.1.2"))
 	w.observed(false)
-	w.run(w.node, "nft flush set ip minato hairpin")
+	netnstest.Shell(w.t, w.node, "nft flush set ip minato hairpin")
 	w.apply(w.service("other", 2, nil, "10.244.1.3"))
 	w.observed(true)
 	w.programmed()
@@ -297,7 +298,7 @@ func TestNewNodeAddressServesNodePorts(t *testing.T) {
 	w := newWorld(t)
 	w.serve(2)
 	w.apply(w.service("web", 1, nil, "10.244.1.2"))
-	w.run(w.node, "ip address add 172.30.0.12/24 dev eth0")
+	netnstest.Shell(w.t, w.node, "ip address add 172.30.0.12/24 dev eth0")
 	moved := *w.self
 	moved.Addrs = []netip.Addr{netip.MustParseAddr("172.30.0.12"), netip.MustParseAddr(nodeAddr)}
 	w.self = &moved

@@ -89,7 +89,7 @@ func TestConnectionsAreCountedForEachServiceAndEndpoint(t *testing.T) {
 func TestWhatARuleOfTheServiceDropsIsCounted(t *testing.T) {
 	w := newWorld(t)
 	w.serve(2)
-	w.run(w.outside, "ip route add 172.30.0.201/32 via "+nodeAddr)
+	netnstest.Shell(w.t, w.outside, "ip route add 172.30.0.201/32 via "+nodeAddr)
 	w.apply(w.service("guarded", 1, balanced("172.30.0.201:80", "10.0.0.0/8"), "10.244.1.2"),
 		w.service("there", 2, func(s *model.Service) { s.ExternalTrafficPolicy = model.Local }, farPod))
 	for _, at := range []string{"172.30.0.201:80", nodeAddr + ":30002"} {

@@ -15,6 +15,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 func TestClusterIPFromPodAndNode(t *testing.T) {
@@ -115,7 +116,7 @@ func TestLoadBalancerAddressServesClientsInRangeOnly(t *testing.T) {
 	w := newWorld(t)
 	w.serve(2)
 	client := w.pod(9)
-	w.run(w.outside, "ip route add 172.30.0.200/31 via "+nodeAddr)
+	netnstest.Shell(w.t, w.outside, "ip route add 172.30.0.200/31 via "+nodeAddr)
 	w.apply(w.service("open", 1, balanced("172.30.0.200:80"), "10.244.1.2"),
 		w.service("guarded", 2, balanced("172.30.0.201:80", "10.0.0.0/8", "192.0.2.0/24"), "10.244.1.2"))
 	if a := netnstest.MustEcho(t, w.outside, "tcp", "172.30.0.200:80"); a.Peer.String() != nodeAddr {
@@ -134,7 +135,7 @@ func TestLoadBalancerAddressServesClientsInRangeOnly(t *testing.T) {
 func TestSourceRangesNarrowWidenSplitAndJoin(t *testing.T) {
 	w := newWorld(t)
 	w.serve(2)
-	w.run(w.outside, "ip route add 172.30.0.200/32 via "+nodeAddr)
+	netnstest.Shell(w.t, w.outside, "ip route add 172.30.0.200/32 via "+nodeAddr)
 	for _, c := range []struct {
 		ranges []string
 		admits bool // the machine outside, 172.30.0.9
@@ -260,7 +261,7 @@ func TestLoadBalancerAddressAnswersPings(t *testing.T) {
 	w := newWorld(t)
 	w.serve(2)
 	client := w.pod(9)
-	w.run(w.outside, "ip route add 172.30.0.200/32 via "+nodeAddr)
+	netnstest.Shell(w.t, w.outside, "ip route add 172.30.0.200/32 via "+nodeAddr)
 	lb := func(s *model.Service) {
 		balanced("172.30.0.200:80")(s)
 		balanced("[fd00:31::200]:80")(s)
@@ -268,7 +269,7 @@ func TestLoadBalancerAddressAnswersPings(t *testing.T) {
 	w.apply(w.service("web", 1, lb, "10.244.1.2", "fd00:244:1::2"))
 	for _, addr := range []string{"172.30.0.200", "fd00:31::200"} {
 		for _, from := range []netns.NS{w.outside, client, w.node} {
-			if err := ping(from, addr, netnstest.LongTimeout); err != nil {
+			if err := ping(from, addr, poll.Timeout); err != nil {
 				t.Errorf("ping %s from %s: %v", addr, from, err)
 			}
 		}
@@ -289,7 +290,7 @@ func TestUndefinedPortOfALoadBalancerAddressIsNotPassedOn(t *testing.T) {
 		s.Frontends = append(s.Frontends, model.Frontend{Addr: netip.MustParseAddrPort("192.0.2.7:80"), Protocol: model.TCP,
 			Kind: model.ExternalIP, PortName: "tcp"})
 	}
-	w.run(w.outside, "ip address add 192.0.2.6/32 dev lo", "ip address add 192.0.2.7/32 dev lo")
+	netnstest.Shell(w.t, w.outside, "ip address add 192.0.2.6/32 dev lo", "ip address add 192.0.2.7/32 dev lo")
 	for _, addr := range []string{"192.0.2.6", "192.0.2.7"} { // both could be reached: what keeps packets away is a rule
 		netnstest.ServeTCP(t, w.outside, addr, addr+":81")
 	}

@@ -20,6 +20,7 @@ import (
 	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/testenv"
 )
 
@@ -53,7 +54,7 @@ func (c client) ask(within time.Duration) (string, error) {
 
 func (c client) expect(want string) {
 	c.t.Helper()
-	if got, err := c.ask(netnstest.LongTimeout); err != nil || got != want {
+	if got, err := c.ask(poll.Timeout); err != nil || got != want {
 		c.t.Errorf("%s is answered by %q (%v), want %s", c.RemoteAddr(), got, err, want)
 	}
 }
@@ -61,7 +62,7 @@ func (c client) expect(want string) {
 func (c client) expectRefused() {
 	c.t.Helper()
 	for range 2 { // the first write after an ICMP error may report that of the packet before
-		if got, err := c.ask(netnstest.LongTimeout); !errors.Is(err, syscall.ECONNREFUSED) {
+		if got, err := c.ask(poll.Timeout); !errors.Is(err, syscall.ECONNREFUSED) {
 			c.t.Errorf("%s: got %q (%v), want connection refused", c.RemoteAddr(), got, err)
 		}
 	}
@@ -79,7 +80,7 @@ func TestFlowsAreToldAsTheyBeginAndWithTheirState(t *testing.T) {
 	}()
 	to := netip.MustParseAddrPort("10.96.0.1:80")
 	var first nfnl.Flow
-	deadline := time.After(netnstest.LongTimeout)
+	deadline := time.After(poll.Timeout)
 	for first.Dst != to { // the watch begins when it does: connect until one is told of
 		conn, err := w.node.DialContext(t.Context(), "tcp", to.String())
 		if err != nil {
@@ -164,7 +165,7 @@ func TestFlowsLeaveAnEndpointThatIsOnlyNotReady(t *testing.T) {
 func TestFlowsMoveWhenTheirEndpointIsGone(t *testing.T) {
 	w := newWorld(t)
 	w.serve(2, 3)
-	w.run(w.outside, "ip route add 172.30.0.200/32 via "+nodeAddr)
+	netnstest.Shell(w.t, w.outside, "ip route add 172.30.0.200/32 via "+nodeAddr)
 	first, second := []string{"10.244.1.2", "fd00:244:1::2"}, []string{"10.244.1.3", "fd00:244:1::3"}
 	w.apply(w.service("web", 1, everywhere, first...))
 	clients := map[string]client{
@@ -210,7 +211,7 @@ func TestADNSFlowThatWasJustUsedMovesASecondLater(t *testing.T) {
 	began := time.Now()
 	busy.expect("10.244.1.2")
 	w.apply(w.service("web", 1, dns, "10.244.1.3"))
-	if got, err := busy.ask(netnstest.LongTimeout); got != "10.244.1.2" && time.Since(began) < 900*time.Millisecond {
+	if got, err := busy.ask(poll.Timeout); got != "10.244.1.2" && time.Since(began) < 900*time.Millisecond {
 		t.Errorf("the flow is gone within its second: %q, %v", got, err)
 	}
 	idle.expect("10.244.1.3")
@@ -228,7 +229,7 @@ func TestFlowsEndWithTheirFrontend(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.serve(2)
-	w.run(w.outside, "ip route add 172.30.0.200/32 via "+nodeAddr)
+	netnstest.Shell(w.t, w.outside, "ip route add 172.30.0.200/32 via "+nodeAddr)
 	const clusterIP, nodePort, balancer = "10.96.0.1:80", nodeAddr + ":30001", "172.30.0.200:80"
 	without := func(kind model.FrontendKind) func(*model.Service) {
 		return func(s *model.Service) {
@@ -269,7 +270,7 @@ func TestFlowsEndWithTheirFrontend(t *testing.T) {
 			w.apply(w.service("web", 1, c.after, "10.244.1.2"))
 		}
 		for at, client := range clients {
-			ended, within := slices.Contains(c.ended, at), netnstest.LongTimeout
+			ended, within := slices.Contains(c.ended, at), poll.Timeout
 			if ended {
 				within = netnstest.ShortTimeout
 			}
@@ -302,7 +303,7 @@ func TestFlowsFromBeforeTheServiceAreTranslated(t *testing.T) {
 	w := newWorld(t)
 	w.serve(2)
 	w.apply(w.service("other", 9, nil, "10.244.1.2"))
-	w.run(w.outside, "ip address add 172.30.0.200/32 dev lo")
+	netnstest.Shell(w.t, w.outside, "ip address add 172.30.0.200/32 dev lo")
 	netnstest.ServeUDP(t, w.outside, "somebody else", "172.30.0.200:80")
 	port := w.client(t, w.outside, nodeAddr+":30001")
 	port.expectRefused() // by the node itself: nothing listens
@@ -321,7 +322,7 @@ func TestFlowsOfLiveEndpointsAreLeftAlone(t *testing.T) {
 	var names []string
 	for range 8 {
 		c := w.client(t, w.pod(9), "10.96.0.1:80")
-		name, err := c.ask(netnstest.LongTimeout)
+		name, err := c.ask(poll.Timeout)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -366,7 +367,7 @@ func TestRestartLeavesFlowsAlone(t *testing.T) {
 	w.apply(w.service("web", 1, everywhere, "10.244.1.2", "10.244.1.3", "fd00:244:1::2"))
 	for i := range 10 {
 		to := []string{"10.96.0.1:80", "[fd00:96::1]:80", nodeAddr + ":30001"}[i%3]
-		if _, err := w.client(t, w.pod(9), to).ask(netnstest.LongTimeout); err != nil {
+		if _, err := w.client(t, w.pod(9), to).ask(poll.Timeout); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -399,9 +400,9 @@ func TestAConnectionThatBeganBeforeTheRulesGetsThrough(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.serve(5)
-	w.run(w.outside, "sysctl -qw net.ipv4.ip_forward=0")
+	netnstest.Shell(w.t, w.outside, "sysctl -qw net.ipv4.ip_forward=0")
 	// A pod network masquerades, so the kernel tracks connections before minato has rules.
-	w.run(w.node, "iptables -t nat -A POSTROUTING -s 10.244.1.0/24 -o eth0 -j MASQUERADE")
+	netnstest.Shell(w.t, w.node, "iptables -t nat -A POSTROUTING -s 10.244.1.0/24 -o eth0 -j MASQUERADE")
 	w.wantRescue(w.pod(6), "10.96.0.1:80")
 }
 
@@ -410,8 +411,8 @@ func TestAConnectionFromBeforeARebootIsReset(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.serve(5)
-	w.run(w.outside, "sysctl -qw net.ipv4.ip_forward=0")
-	w.run(w.node, "iptables -t nat -A POSTROUTING -s 10.244.1.0/24 -o eth0 -j MASQUERADE")
+	netnstest.Shell(w.t, w.outside, "sysctl -qw net.ipv4.ip_forward=0")
+	netnstest.Shell(w.t, w.node, "iptables -t nat -A POSTROUTING -s 10.244.1.0/24 -o eth0 -j MASQUERADE")
 
 	const ack, rst = 0x10, 0x04
 	from, to := netip.MustParseAddrPort("10.244.1.6:40000"), netip.MustParseAddrPort("10.96.0.1:80")
@@ -440,7 +441,7 @@ func TestAConnectionFromBeforeARebootIsReset(t *testing.T) {
 	go func() { ended <- w.dp.Run(ctx) }()
 	w.apply(w.service("web", 1, nil, "10.244.1.5"))
 
-	for deadline := time.Now().Add(netnstest.LongTimeout); !isReset(); {
+	for deadline := time.Now().Add(poll.Timeout); !isReset(); {
 		if time.Now().After(deadline) {
 			t.Error("with rules, the connection was not reset")
 			break
@@ -460,9 +461,9 @@ func TestAConnectionThatMetTwoTablesGetsThrough(t *testing.T) {
 	w := newWorld(t)
 	w.serve(5)
 	w.apply(w.service("web", 1, nil, "10.244.1.5"))
-	w.run(w.pod(5), "ip route add blackhole "+outsideAddr)
+	netnstest.Shell(w.t, w.pod(5), "ip route add blackhole "+outsideAddr)
 	testenv.RequireBinary(t, "nft")
-	w.run(w.node, "nft flush chain ip minato postrouting")
+	netnstest.Shell(w.t, w.node, "nft flush chain ip minato postrouting")
 	var err error
 	if w.dp, err = kernel.Open(kernel.Config{Netns: w.node, MaxAffinityClients: 7}); err != nil {
 		t.Fatal(err)
@@ -541,16 +542,16 @@ func TestAPortWhoseResetConntrackIgnoredWorksAfterARollout(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.run(w.pod(2), "iptables -A INPUT -p tcp -j DROP") // so that neither end acknowledges the last record of the other
-	w.run(w.pod(9), "iptables -A INPUT -p tcp -j DROP")
+	netnstest.Shell(w.t, w.pod(2), "iptables -A INPUT -p tcp -j DROP") // so that neither end acknowledges the last record of the other
+	netnstest.Shell(w.t, w.pod(9), "iptables -A INPUT -p tcp -j DROP")
 	_, errClient := client.Write([]byte("bye"))
 	_, errServer := server.Write([]byte("bye"))
 	if err := errors.Join(errClient, errServer, client.SetLinger(0), client.Close()); err != nil {
 		t.Fatal(err)
 	}
-	w.run(w.pod(2), "ip link set eth0 down")
+	netnstest.Shell(w.t, w.pod(2), "ip link set eth0 down")
 	server.Close()
-	w.run(w.pod(9), "iptables -F INPUT")
+	netnstest.Shell(w.t, w.pod(9), "iptables -F INPUT")
 
 	w.apply(w.service("web", 1, func(s *model.Service) {
 		b := &s.Slices[0].Backends[0]

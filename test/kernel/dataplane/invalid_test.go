@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // segment is a TCP segment without data, with its checksum.
@@ -69,7 +69,7 @@ func TestSegmentsOutOfOrderDoNotReachTheClientUntranslated(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_ = seen.SetReadDeadline(time.Now().Add(netnstest.LongTimeout))
+	_ = seen.SetReadDeadline(time.Now().Add(poll.Timeout))
 	for buf := make([]byte, 1500); ; {
 		n, from, err := seen.ReadFrom(buf)
 		if err != nil {

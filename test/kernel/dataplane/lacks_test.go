@@ -29,7 +29,7 @@ func TestConnectionsSpreadAsEvenlyAsChanceAllows(t *testing.T) {
 	inBothForms(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.serve(2, 3, 4)
-		w.run(w.outside, "ip route add local 10.244.2.0/24 dev lo")
+		netnstest.Shell(w.t, w.outside, "ip route add local 10.244.2.0/24 dev lo")
 		var far []string
 		for i := range 50 {
 			far = append(far, fmt.Sprint("10.244.2.", 100+i))
@@ -78,13 +78,13 @@ func TestNodePortsFollowTheAddressesOfTheMachine(t *testing.T) {
 		var running sync.WaitGroup
 		t.Cleanup(running.Wait)
 		running.Go(func() { _ = w.dp.Run(t.Context()) }) // without it, the test fails
-		w.run(w.outside, "ip address add 203.0.113.5 dev lo")
+		netnstest.Shell(w.t, w.outside, "ip address add 203.0.113.5 dev lo")
 		netnstest.ServeTCP(t, w.outside, "outside", "203.0.113.5:30001")
 		for _, step := range []struct{ change, answerer string }{
 			{"ip address add 203.0.113.5/32 dev eth0", "10.244.1.2"}, {"ip address delete 203.0.113.5/32 dev eth0", "outside"},
 			{"ip route add local 203.0.113.0/24 dev lo", "10.244.1.2"},
 		} {
-			w.run(w.node, step.change)
+			netnstest.Shell(w.t, w.node, step.change)
 			for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
 				if a, err := netnstest.EchoWithShortTimeout(w.pod(9), "tcp", "203.0.113.5:30001"); a.Name == step.answerer {
 					break

@@ -14,6 +14,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // The addresses of guarded, and of the machines that the namespace outside stands for.
@@ -45,11 +46,11 @@ func (w *world) guarded(fromAnnotation bool) *model.Service {
 func newGuardedWorld(t *testing.T) *world {
 	w := newWorld(t)
 	w.serve(2)
-	w.run(w.outside, "ip route add 172.30.0.200/31 via "+nodeAddr, "ip address add "+listed+"/32 dev lo",
+	netnstest.Shell(w.t, w.outside, "ip route add 172.30.0.200/31 via "+nodeAddr, "ip address add "+listed+"/32 dev lo",
 		"ip address add "+otherNode+"/32 dev eth0", "ip address add "+farPod6+"/128 dev lo nodad",
 		"ip address add "+otherNode6+"/128 dev eth0 nodad")
 	netnstest.WaitForIPv6Addrs(t, w.outside)
-	w.run(w.node, "ip route add 172.30.0.200/31 via "+outsideAddr)
+	netnstest.Shell(w.t, w.node, "ip route add 172.30.0.200/31 via "+outsideAddr)
 	return w
 }
 
@@ -69,7 +70,7 @@ func (w *world) expectAccess(admitted bool, ns netns.NS, source string, targets 
 	w.t.Helper()
 	timeout := netnstest.ShortTimeout
 	if admitted {
-		timeout = netnstest.LongTimeout
+		timeout = poll.Timeout
 	}
 
 	for _, target := range targets {

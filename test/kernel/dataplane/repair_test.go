@@ -12,6 +12,7 @@ import (
 	"minato/internal/apply/status"
 	"minato/internal/model"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // fixed is a source of one snapshot.
@@ -40,7 +41,7 @@ func TestWhatSomebodyDeletesIsBack(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- loop.Run(ctx) }()
 	t.Cleanup(func() { cancel(); <-done })
-	wait, stop := context.WithTimeout(ctx, netnstest.LongTimeout)
+	wait, stop := context.WithTimeout(ctx, poll.Timeout)
 	defer stop()
 	if err := board.Wait(wait, status.ReachedRevision(snap.Revision)); err != nil {
 		t.Fatal(err)
@@ -53,8 +54,8 @@ func TestWhatSomebodyDeletesIsBack(t *testing.T) {
 	}
 	for _, command := range []string{"nft flush map ip minato svc", "nft flush chain ip minato output",
 		"nft delete table ip minato", "nft flush ruleset"} {
-		w.run(w.node, command)
-		for deadline := time.Now().Add(netnstest.LongTimeout); !repaired(); time.Sleep(20 * time.Millisecond) {
+		netnstest.Shell(w.t, w.node, command)
+		for deadline := time.Now().Add(poll.Timeout); !repaired(); time.Sleep(20 * time.Millisecond) {
 			if time.Now().After(deadline) {
 				t.Fatalf("not repaired after %s: %v", command, w.differences())
 			}

@@ -23,6 +23,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // drainWorld is a node with a Drainer. The machine outside routes to two more: a pod of another node, and a client.
@@ -46,7 +47,7 @@ var (
 func newDrainWorld(t *testing.T) *drainWorld {
 	w := &drainWorld{world: newWorld(t), accepted: make(chan net.Conn, 100)}
 	w.remote, w.behind = w.beyond("remote", "10.244.3.", "fd00:244:3::"), w.beyond("behind", "192.0.2.", "2001:db8::")
-	w.run(w.outside, "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1", `nft add table inet firewall {
+	netnstest.Shell(w.t, w.outside, "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1", `nft add table inet firewall {
 		chain forward { type filter hook forward priority 0 ; ct state invalid drop ; } ; }`)
 	w.report = func(problem string) { t.Error(problem) }
 	w.startDrainer()
@@ -120,8 +121,8 @@ func (w *drainWorld) hasTable(name string) bool {
 func (w *drainWorld) beyond(name, net4, net6 string) netns.NS {
 	ns := netnstest.NewNamespace(w.t, name)
 	netnstest.AddVethPair(w.t, w.outside, name, net4+"1/24", ns, "eth0", net4+"2/24")
-	w.run(w.outside, "ip address add "+net6+"1/64 nodad dev "+name)
-	w.run(ns, "ip address add "+net6+"2/64 nodad dev eth0", "ip route add default via "+net4+"1",
+	netnstest.Shell(w.t, w.outside, "ip address add "+net6+"1/64 nodad dev "+name)
+	netnstest.Shell(w.t, ns, "ip address add "+net6+"2/64 nodad dev eth0", "ip route add default via "+net4+"1",
 		"ip route add default via "+net6+"1")
 	netnstest.WaitForIPv6Addrs(w.t, ns)
 	netnstest.WaitForIPv6Addrs(w.t, w.outside)
@@ -150,7 +151,7 @@ type session struct{ client, server net.Conn }
 
 func (w *drainWorld) connect(from netns.NS, local net.Addr, to string) (s session) {
 	w.t.Helper()
-	d := net.Dialer{LocalAddr: local, Timeout: netnstest.LongTimeout, KeepAlive: -1}
+	d := net.Dialer{LocalAddr: local, Timeout: poll.Timeout, KeepAlive: -1}
 	if err := from.Do(func() (err error) { s.client, err = d.Dial("tcp", to); return err }); err != nil {
 		w.t.Fatal(err)
 	}
@@ -175,7 +176,7 @@ func (w *drainWorld) connectAll() (all []session) {
 }
 
 func readByte(c net.Conn) error {
-	c.SetReadDeadline(time.Now().Add(netnstest.LongTimeout))
+	c.SetReadDeadline(time.Now().Add(poll.Timeout))
 	_, err := c.Read(make([]byte, 1))
 	return err
 }
@@ -209,7 +210,7 @@ func TestBothEndsOfADrainedConnectionAreReset(t *testing.T) {
 		{"a strict conntrack", remoteBackend, nextBackend, 0},
 	} {
 		t.Log(c.name)
-		w.run(w.node, fmt.Sprint("sysctl -qw net.netfilter.nf_conntrack_tcp_loose=", c.loose))
+		netnstest.Shell(w.t, w.node, fmt.Sprint("sysctl -qw net.netfilter.nf_conntrack_tcp_loose=", c.loose))
 		w.database(1, c.first)
 		w.database(2, c.first)
 		all := w.connectAll()
@@ -232,11 +233,11 @@ func TestClientsOfADeadNodeAreReset(t *testing.T) {
 	w := newDrainWorld(t)
 	w.database(1, remoteBackend)
 	all := w.connectAll()
-	w.run(w.remote, "ip link set eth0 down")
+	netnstest.Shell(w.t, w.remote, "ip link set eth0 down")
 	for _, s := range slices.Concat(all[:2], all[18:]) {
 		io.WriteString(s.client, "a query")
 	}
-	w.run(w.pod(9), `nft add table inet lossy { chain input { type filter hook input priority 0 ;
+	netnstest.Shell(w.t, w.pod(9), `nft add table inet lossy { chain input { type filter hook input priority 0 ;
 		tcp flags syn drop ; } ; }`) // it loses the first probe
 	w.database(1, nil)
 	for _, s := range all {
@@ -268,7 +269,7 @@ func (w *drainWorld) isolate(pod int) {
 			"-A OUTPUT -s " + addr + " -j POD",
 			"-A FORWARD -s " + addr + " -j POD",
 		} {
-			w.run(w.node, tool+" -w "+rule)
+			netnstest.Shell(w.t, w.node, tool+" -w "+rule)
 		}
 	}
 }
@@ -281,7 +282,7 @@ func TestAClientWithAnIngressPolicyIsReset(t *testing.T) {
 	for _, loose := range []int{1, 0} {
 		for _, backend := range [][]string{localBackend, remoteBackend} {
 			t.Log("nf_conntrack_tcp_loose:", loose, "backend:", backend)
-			w.run(w.node, fmt.Sprint("sysctl -qw net.netfilter.nf_conntrack_tcp_loose=", loose))
+			netnstest.Shell(w.t, w.node, fmt.Sprint("sysctl -qw net.netfilter.nf_conntrack_tcp_loose=", loose))
 			w.database(1, backend)
 			all := []session{w.connect(client, nil, "10.96.0.1:80"), w.connect(client, nil, "[fd00:96::1]:80")}
 
@@ -307,8 +308,8 @@ func TestAClientThatGetsNoResetIsNotReportedAsEnded(t *testing.T) {
 	reachable := w.connect(w.pod(2), nil, "10.96.0.1:80")
 	w.connect(w.pod(8), nil, "10.96.0.1:80")
 	writer := w.connect(w.pod(9), nil, "10.96.0.1:80")
-	w.run(w.pod(8), "nft add table ip deaf { chain input { type filter hook input priority 0 ; policy drop ; } ; }")
-	w.run(w.node, `nft add table ip firewall { chain output { type filter hook output priority 0 ;
+	netnstest.Shell(w.t, w.pod(8), "nft add table ip deaf { chain input { type filter hook input priority 0 ; policy drop ; } ; }")
+	netnstest.Shell(w.t, w.node, `nft add table ip firewall { chain output { type filter hook output priority 0 ;
 		ip daddr 10.244.1.9 drop ; } ; }`)
 
 	w.database(1, nextBackend)

@@ -17,7 +17,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/sys/netns"
-	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // Kernels without SCTP sockets route, track and translate SCTP all the same. So the ends are raw sockets which exchange
@@ -99,14 +99,14 @@ func serveSCTP(t *testing.T, ns netns.NS, addr string, port uint16) {
 // associate sends INIT from a port and returns the last octet of the server that acknowledges it.
 func associate(from netns.NS, port uint16, to string) (server uint32, err error) {
 	at := netip.MustParseAddrPort(to)
-	ctx, cancel := context.WithTimeout(context.Background(), netnstest.LongTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), poll.Timeout)
 	defer cancel()
 	c, err := from.DialContext(ctx, sctpNetwork, at.Addr().String())
 	if err != nil {
 		return 0, err
 	}
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(netnstest.LongTimeout))
+	c.SetDeadline(time.Now().Add(poll.Timeout))
 	const tag = 4711
 	if _, err := c.Write(chunk{src: port, dst: at.Port(), kind: sctpInit, tag: tag}.marshal()); err != nil {
 		return 0, err

@@ -15,6 +15,7 @@ import (
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/model"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // startAgent replaces the data path by that of an agent with these limits.
@@ -39,7 +40,7 @@ func TestConntrackKeepsItsSettingsUntilServicesAreProgrammed(t *testing.T) {
 			t.Errorf("%s, the timeout is %s, want %s", when, got, want)
 		}
 	}
-	w.run(w.node, "sysctl -w "+setting+"=7200")
+	netnstest.Shell(w.t, w.node, "sysctl -w "+setting+"=7200")
 	if err := w.open().Remove(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +60,7 @@ func TestLiberalConntrackLetsInvalidSegmentsPass(t *testing.T) {
 	}{{false, 0, false}, {true, 0, true}, {false, 1, true}} {
 		w := newWorld(t)
 		server := w.pod(2)
-		w.run(w.node, fmt.Sprint("sysctl -w net.netfilter.nf_conntrack_tcp_be_liberal=", c.sysctl))
+		netnstest.Shell(w.t, w.node, fmt.Sprint("sysctl -w net.netfilter.nf_conntrack_tcp_be_liberal=", c.sysctl))
 		w.startAgent(conntrack.Limits{BeLiberal: &c.flag})
 		w.apply()
 		seen, err := w.outside.ListenPacket(t.Context(), "ip4:tcp", outsideAddr)
@@ -75,7 +76,7 @@ func TestLiberalConntrackLetsInvalidSegmentsPass(t *testing.T) {
 		const syn, synAck = 0x02, 0x12
 		from, to := netip.MustParseAddrPort("10.244.1.2:8080"), netip.MustParseAddrPort(outsideAddr+":9")
 		buf, passes := make([]byte, 1500), false
-		_ = seen.SetReadDeadline(time.Now().Add(netnstest.LongTimeout))
+		_ = seen.SetReadDeadline(time.Now().Add(poll.Timeout))
 		send := func(flags byte) {
 			if _, err := raw.WriteTo(segment(from, to, 1, flags), &net.IPAddr{IP: to.Addr().AsSlice()}); err != nil {
 				t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/model"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 const gatewayAddr, gatewayAddr6 = "192.0.2.1:80", "[2001:db8::1]:80"
@@ -72,7 +73,7 @@ func (w *world) answerer(t *testing.T, network, to string) (name string, err err
 		return a.Name, err
 	}
 	before, c := w.gatewayConnections(), w.client(t, w.outside, to)
-	deadline := time.Now().Add(netnstest.LongTimeout)
+	deadline := time.Now().Add(poll.Timeout)
 	c.SetDeadline(deadline)
 	if _, err := c.Write([]byte("who?")); err != nil {
 		return "", err
@@ -179,7 +180,7 @@ func TestSharesAreAdoptedAndRepaired(t *testing.T) {
 	}
 	for _, command := range []string{"nft flush map ip minato ep", "nft flush map ip6 minato slot",
 		"nft flush chain ip minato random-over-256-unserved-64"} {
-		w.run(w.node, command)
+		netnstest.Shell(w.t, w.node, command)
 		w.observed(true)
 		if w.programmed(); len(w.differences()) > 0 {
 			t.Errorf("after %s: %v", command, w.differences())

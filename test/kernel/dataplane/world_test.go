@@ -8,7 +8,6 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"strings"
 	"testing"
 
 	"minato/internal/dataplane/nftables/kernel"
@@ -46,21 +45,14 @@ func newWorld(t testing.TB) *world {
 	for _, s := range []string{"net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1"} {
 		netnstest.Run(t, w.node, "sysctl", "-qw", s)
 	}
-	w.run(w.node, "ip -6 address add "+nodeAddr6+"/64 dev eth0 nodad")
-	w.run(w.outside, "ip -6 address add fd00:30::9/64 dev eth0 nodad", "ip address add "+farPod+"/32 dev lo",
+	netnstest.Shell(w.t, w.node, "ip -6 address add "+nodeAddr6+"/64 dev eth0 nodad")
+	netnstest.Shell(w.t, w.outside, "ip -6 address add fd00:30::9/64 dev eth0 nodad", "ip address add "+farPod+"/32 dev lo",
 		"ip route add default via "+nodeAddr, "ip -6 route add default via "+nodeAddr6)
-	w.run(w.node, "ip route add default via "+outsideAddr, "ip -6 route add default via fd00:30::9")
+	netnstest.Shell(w.t, w.node, "ip route add default via "+outsideAddr, "ip -6 route add default via fd00:30::9")
 	netnstest.WaitForIPv6Addrs(t, w.node)
 	netnstest.WaitForIPv6Addrs(t, w.outside)
 	w.dp = w.open()
 	return w
-}
-
-func (w *world) run(ns netns.NS, commands ...string) {
-	w.t.Helper()
-	for _, c := range commands {
-		netnstest.Run(w.t, ns, strings.Fields(c)...)
-	}
 }
 
 // open starts an applier, as a new process would.
@@ -82,15 +74,9 @@ func (w *world) pod(n int) netns.NS {
 	if ns, ok := w.pods[addr]; ok {
 		return ns
 	}
-	ns := netnstest.NewNamespace(w.t, fmt.Sprintf("pod%d", n))
-	dev := fmt.Sprintf("pod%d", n)
-	netnstest.AddVethPair(w.t, w.node, dev, "", ns, "eth0", addr+"/32")
-	w.run(ns, "ip route add 169.254.1.1 dev eth0", "ip route add default via 169.254.1.1",
-		"ip -6 address add "+addr6+"/128 dev eth0 nodad", "ip -6 route add default via fe80::1 dev eth0")
-	w.run(w.node, "ip address add 169.254.1.1/32 dev "+dev, "ip route add "+addr+" dev "+dev,
-		"ip -6 address add fe80::1/64 dev "+dev+" nodad", "ip -6 route add "+addr6+" dev "+dev)
-	netnstest.WaitForIPv6Addrs(w.t, ns)
-	netnstest.WaitForIPv6Addrs(w.t, w.node)
+	name := fmt.Sprint("pod", n)
+	ns := netnstest.AddPod(w.t, w.node, name, addr, "169.254.1.1")
+	netnstest.AddPodAddr(w.t, w.node, ns, name, addr6, "fe80::1")
 	w.pods[addr] = ns
 	return ns
 }

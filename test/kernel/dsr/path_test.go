@@ -14,11 +14,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/model"
+	"minato/test/kit/directreturn"
 	"minato/test/kit/netnstest"
 )
 
 // check does what the agents do every few seconds: they check their paths, and hear the results in the heartbeats.
-func (l *LAN) check(s *model.Service) {
+func (l *lan) check(s *model.Service) {
 	for _, n := range l.Nodes {
 		n.Path.UpdateObstacles()
 		l.changePeer(n, func(p *model.Peer) { p.SupportsDSR = n.Joined })
@@ -32,27 +33,27 @@ func TestAFirewallThatDropsUntrackedPacketsIsReported(t *testing.T) {
 		ip6%[2]s -A OUTPUT -p icmpv6 -j ACCEPT`
 	for _, iptables := range []string{"iptables-nft", "iptables-legacy"} {
 		t.Run(iptables, func(t *testing.T) {
-			l := NewLAN(t, 3)
+			l := newLAN(t, 3)
 			l.Set(l.web("r r r"), nil)
 			l.check(l.web("r r r"))
 			l.expectPods("node1-0 node2-0 node3-0")
 
 			for _, n := range l.Nodes {
-				shell(t, n.NS, strict, iptables, strings.TrimPrefix(iptables, "ip"))
+				netnstest.Shellf(t, n.NS, strict, iptables, strings.TrimPrefix(iptables, "ip"))
 			}
 			l.check(l.web("r r r"))
 			for _, c := range l.Clients {
-				c.expectPods(t, l.Announcer(c.To.Addr()).Name+"-0")
+				expectPods(t, c, l.Announcer(c.To.Addr()).Name+"-0")
 			}
-			events := strings.Join(l.Announcer(Addrs[0].Addr()).Events, "\n")
+			events := strings.Join(l.Announcer(directreturn.Addrs[0].Addr()).Events, "\n")
 			if !strings.Contains(events, "its firewall drops untracked packets in the chain OUTPUT") {
 				t.Fatalf("Events: %q", events)
 			}
 
-			for range Addrs { // the advice is for one IP family at a time
+			for range directreturn.Addrs { // the advice is for one IP family at a time
 				for _, n := range l.Nodes {
 					command := strings.Split(n.Path.Obstacles().AllPorts, "`")[1]
-					shell(t, n.NS, "%s", strings.Replace(command, "tables", strings.TrimPrefix(iptables, "ip"), 1))
+					netnstest.Shell(t, n.NS, strings.Replace(command, "tables", strings.TrimPrefix(iptables, "ip"), 1))
 				}
 				l.check(l.web("r r r"))
 			}
@@ -61,7 +62,7 @@ func TestAFirewallThatDropsUntrackedPacketsIsReported(t *testing.T) {
 			l.Edit(func(e *model.Editor) { e.DeleteService(l.web("").Name) })
 			for _, n := range l.Nodes {
 				n.Apply(l.Snapshot)
-				if n.Path.UpdateObstacles() || strings.Contains(shell(t, n.NS, "nft list tables"), "minato-pass") {
+				if n.Path.UpdateObstacles() || strings.Contains(netnstest.Shellf(t, n.NS, "nft list tables"), "minato-pass") {
 					t.Errorf("%s still checks its path", n.Name)
 				}
 			}
@@ -70,10 +71,10 @@ func TestAFirewallThatDropsUntrackedPacketsIsReported(t *testing.T) {
 }
 
 func TestAFirewallForOnePortLeavesTheOthersAlone(t *testing.T) {
-	l := NewLAN(t, 2)
-	mail := l.Clients[0].at(25)
+	l := newLAN(t, 2)
+	mail := atPort(l.Clients[0], 25)
 	for _, n := range l.Nodes {
-		shell(t, n.NS, "iptables -A OUTPUT -p tcp --dport 25 -j DROP")
+		netnstest.Shellf(t, n.NS, "iptables -A OUTPUT -p tcp --dport 25 -j DROP")
 	}
 	l.Set(l.Service("mail", "r r", mail.To), nil)
 	l.Set(l.web("r r"), nil)
@@ -81,23 +82,23 @@ func TestAFirewallForOnePortLeavesTheOthersAlone(t *testing.T) {
 
 	announcer := l.Announcer(mail.To.Addr())
 	l.expectPods("node1-0 node2-0")
-	mail.expectPods(t, announcer.Name+"-0")
+	expectPods(t, mail, announcer.Name+"-0")
 	if events := fmt.Sprint(announcer.Events); !strings.Contains(events, "those to port 25") {
 		t.Errorf("Events: %s", events)
 	}
 }
 
 func TestARelayBehindSuchAFirewallResetsItsConnections(t *testing.T) {
-	l := NewLAN(t, 2)
+	l := newLAN(t, 2)
 	l.Set(l.plain("r"), nil)
 	conn := l.Clients[0].MustDial(t)
 
 	next := l.Nodes[1]
 	l.Set(l.plain("t r"), nil)
 	l.check(l.plain("t r"))
-	expectAlive(t, "without a firewall", []*Conn{conn})
+	expectAlive(t, "without a firewall", []*directreturn.Conn{conn})
 
-	shell(t, next.NS, `nft 'table ip strict { chain out { type filter hook output priority 0; policy drop;
+	netnstest.Shellf(t, next.NS, `nft 'table ip strict { chain out { type filter hook output priority 0; policy drop;
 		ct state new,established,related accept; }; }'`)
 	l.check(l.plain("t r"))
 
@@ -109,32 +110,32 @@ func TestARelayBehindSuchAFirewallResetsItsConnections(t *testing.T) {
 }
 
 // askForTimestamps makes the kernel stamp all packets that it receives, as the socket of chrony does.
-func askForTimestamps(t *testing.T, n *Node) {
+func askForTimestamps(t *testing.T, n *directreturn.Node) {
 	socket, err := n.NS.ListenPacket(t.Context(), "udp", "127.0.0.1:123")
-	n.must(err)
+	must(t, err)
 	t.Cleanup(func() { socket.Close() })
 
 	raw, err := socket.(*net.UDPConn).SyscallConn()
-	n.must(err)
-	n.must(raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1) }))
-	n.must(err)
+	must(t, err)
+	must(t, raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1) }))
+	must(t, err)
 }
 
 // addCable copies the client's frames through this process. A veth would keep the departure time that TCP has given
 // them, so that the nodes would not stamp them as they do with those from a network card.
-func (l *LAN) addCable() {
+func (l *lan) addCable() {
 	var ends [2]*os.File
 	for i := range ends {
 		tap := &netlink.Tuntap{LinkAttrs: netlink.LinkAttrs{Name: fmt.Sprint("cable", i)}, Mode: netlink.TUNTAP_MODE_TAP,
 			Flags: netlink.TUNTAP_NO_PI, Queues: 1}
-		if err := l.bridge.Do(func() error { return netlink.LinkAdd(tap) }); err != nil {
+		if err := l.Switch.Do(func() error { return netlink.LinkAdd(tap) }); err != nil {
 			l.t.Fatal(err)
 		}
 		ends[i] = tap.Fds[0]
 		l.t.Cleanup(func() { ends[i].Close() })
 	}
-	shell(l.t, l.bridge, `ip link add near up type bridge mcast_snooping 0; ip link set spread8 master near
-		ip link set cable0 up master near; ip link set cable1 up master lan`)
+	netnstest.Shellf(l.t, l.Switch.NS, `ip link add near up type bridge mcast_snooping 0; ip link set %s master near
+		ip link set cable0 up master near; ip link set cable1 up master lan`, directreturn.ClientPort)
 
 	for i := range ends {
 		go func() { // until its end is closed
@@ -159,9 +160,9 @@ func TestPassedPacketsLeaveThroughTheQueueFQ(t *testing.T) {
 		belowMQ = `tc qdisc add dev eth0 root handle 1: mq
 			for q in $(tc class show dev eth0 | awk '{print $3}'); do tc qdisc add dev eth0 parent $q fq; done`
 	)
-	l := NewLAN(t, 4)
+	l := newLAN(t, 4)
 	const hasBoth = "ip link add trial type bond && tc qdisc add dev trial root fq && echo yes || true"
-	if !strings.Contains(shell(t, l.bridge, hasBoth), "yes") {
+	if !strings.Contains(netnstest.Shellf(t, l.Switch.NS, hasBoth), "yes") {
 		t.Skip("this kernel has no bonds, or no queue fq")
 	}
 
@@ -172,13 +173,13 @@ func TestPassedPacketsLeaveThroughTheQueueFQ(t *testing.T) {
 		fmt.Sprintf(lower, "bond mode active-backup", "tc qdisc add dev port0 root fq"),
 		fmt.Sprintf(lower, "bond mode active-backup", belowMQ),
 	} {
-		shell(t, l.Nodes[i].NS, "%s", setup)
+		netnstest.Shell(t, l.Nodes[i].NS, setup)
 		netnstest.WaitForIPv6Addrs(t, l.Nodes[i].NS)
 		askForTimestamps(t, l.Nodes[i])
 	}
 
 	l.Set(l.plain("r"), nil)
-	conns := []*Conn{l.Clients[0].MustDial(t), l.Clients[1].MustDial(t)}
+	conns := []*directreturn.Conn{l.Clients[0].MustDial(t), l.Clients[1].MustDial(t)}
 	l.Set(l.web("t r r r"), nil)
 	for range 30 {
 		conn, err := l.Clients[0].Dial(time.Second)
@@ -187,7 +188,7 @@ func TestPassedPacketsLeaveThroughTheQueueFQ(t *testing.T) {
 		}
 		conn.Close()
 	}
-	if queue := shell(t, l.Announcer(Addrs[0].Addr()).NS, "tc -s qdisc"); !strings.Contains(queue, "horizon_drops") {
+	if queue := netnstest.Shellf(t, l.Announcer(directreturn.Addrs[0].Addr()).NS, "tc -s qdisc"); !strings.Contains(queue, "horizon_drops") {
 		t.Fatalf("fq drops no packet before the nodes have checked their paths, so this test proves nothing:\n%s", queue)
 	}
 
@@ -206,7 +207,7 @@ func TestPassedPacketsLeaveThroughTheQueueFQ(t *testing.T) {
 		expectAlive(t, "the relay", conns)
 	}
 	for _, n := range l.Nodes {
-		if rules := shell(t, n.NS, "nft list table netdev minato-pass"); !strings.Contains(rules, `fwd to "eth0"`) {
+		if rules := netnstest.Shellf(t, n.NS, "nft list table netdev minato-pass"); !strings.Contains(rules, `fwd to "eth0"`) {
 			t.Errorf("%s has %s", n.Name, rules)
 		}
 	}

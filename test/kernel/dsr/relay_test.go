@@ -13,24 +13,26 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"minato/internal/model"
+	"minato/test/kit/directreturn"
+	"minato/test/kit/netnstest"
 )
 
 // plain returns the Service of web without direct server return.
-func (l *LAN) plain(pods string) *model.Service {
+func (l *lan) plain(pods string) *model.Service {
 	s := l.web(pods)
 	s.DSR = false
 	return s
 }
 
-func (l *LAN) setState(n *Node, state model.PeerState) {
+func (l *lan) setState(n *directreturn.Node, state model.PeerState) {
 	l.changePeer(n, func(p *model.Peer) { p.State = state })
 }
 
-func (l *LAN) unplug(n *Node) {
-	shell(l.t, l.bridge, "ip link set spread%d nomaster", n.Addrs[0].As4()[3])
+func (l *lan) unplug(n *directreturn.Node) {
+	l.Switch.Unplug(n.Name)
 }
 
-func (c Client) open(t *testing.T, connections int) (all []*Conn) {
+func open(t *testing.T, c directreturn.Client, connections int) (all []*directreturn.Conn) {
 	t.Helper()
 	for range connections {
 		all = append(all, c.MustDial(t))
@@ -38,7 +40,7 @@ func (c Client) open(t *testing.T, connections int) (all []*Conn) {
 	return all
 }
 
-func expectAlive(t *testing.T, event string, all []*Conn) {
+func expectAlive(t *testing.T, event string, all []*directreturn.Conn) {
 	t.Helper()
 	for _, conn := range all {
 		if _, err := conn.Ask("/", 0); err != nil {
@@ -48,7 +50,7 @@ func expectAlive(t *testing.T, event string, all []*Conn) {
 }
 
 // sendDelayedACKs acknowledges the last responses now. The kernel would do that up to 200 ms later.
-func sendDelayedACKs(t *testing.T, all []*Conn) {
+func sendDelayedACKs(t *testing.T, all []*directreturn.Conn) {
 	t.Helper()
 	for _, conn := range all {
 		raw, err := conn.Conn.(syscall.Conn).SyscallConn()
@@ -66,7 +68,7 @@ func sendDelayedACKs(t *testing.T, all []*Conn) {
 	}
 }
 
-func expectReset(t *testing.T, conn *Conn) {
+func expectReset(t *testing.T, conn *directreturn.Conn) {
 	t.Helper()
 	if _, err := conn.Ask("/", 0); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("%s: %v, want a reset", conn.RemoteAddr(), err)
@@ -74,12 +76,12 @@ func expectReset(t *testing.T, conn *Conn) {
 }
 
 func TestConnectionsSurviveStallsOfOneAnnouncerAfterTheOther(t *testing.T) {
-	l := NewLAN(t, 3)
+	l := newLAN(t, 3)
 	for _, c := range l.Clients {
-		var conns []*Conn
-		step := func(event string, stalled *Node) {
+		var conns []*directreturn.Conn
+		step := func(event string, stalled *directreturn.Node) {
 			l.Set(l.plain("r r r"), stalled)
-			conns = append(conns, c.open(t, 10)...)
+			conns = append(conns, open(t, c, 10)...)
 			expectAlive(t, event, conns)
 		}
 		step("the start", nil)
@@ -104,7 +106,7 @@ func TestConnectionsSurviveThreeMovesAndNewProcessesWhileANodeLags(t *testing.T)
 	for lagging := range 4 {
 		t.Run(fmt.Sprint("node", lagging+1), func(t *testing.T) {
 			t.Parallel()
-			l, held := NewLAN(t, 4), Hold(t)
+			l, held := newLAN(t, 4), directreturn.Hold(t)
 			for _, pods := range []string{"r", "t r", "t t r", "t t t r", "t r t t", "r t t t"} {
 				l.Set(l.plain(pods), l.Nodes[lagging])
 				time.Sleep(700 * time.Millisecond)
@@ -123,35 +125,35 @@ func TestConnectionsSurviveThreeMovesAndNewProcessesWhileANodeLags(t *testing.T)
 }
 
 func TestConnectionsSurviveWhenARebootedNodeTakesItsAddressBack(t *testing.T) {
-	l := NewLAN(t, 4)
+	l := newLAN(t, 4)
 	l.Set(l.plain("r r r r"), nil)
 	c := l.Clients[0]
 	rebooted := l.Announcer(c.To.Addr())
 	l.setState(rebooted, model.PeerDead)
 	l.Set(l.plain("r r r r"), rebooted)
-	conns := c.open(t, 10)
+	conns := open(t, c, 10)
 
-	rebooted.start(false)
+	rebooted.Crash()
 	l.setState(rebooted, model.PeerHealthy)
 	l.Set(l.plain("r r r r"), nil)
 	expectAlive(t, "its return", conns)
 }
 
 func TestConnectionsSurviveACrashOfTheAnnouncerThatNoOtherNodeNotices(t *testing.T) {
-	l := NewLAN(t, 3)
+	l := newLAN(t, 3)
 	l.Set(l.plain("r"), nil)
-	conns := l.Clients[0].open(t, 10)
+	conns := open(t, l.Clients[0], 10)
 	l.Set(l.plain("t r r"), nil)
 
-	l.Announcer(Addrs[0].Addr()).start(false)
+	l.Announcer(directreturn.Addrs[0].Addr()).Crash()
 	l.Set(l.plain("t r r"), nil)
 	expectAlive(t, "the restart", conns)
 }
 
 func TestRelayedConnectionsSurviveAReloadOfTheFirewall(t *testing.T) {
-	l := NewLAN(t, 2)
+	l := newLAN(t, 2)
 	l.Set(l.plain("r"), nil)
-	conns := append(l.Clients[0].open(t, 5), l.Clients[1].open(t, 5)...)
+	conns := append(open(t, l.Clients[0], 5), open(t, l.Clients[1], 5)...)
 	l.Set(l.plain("t r"), nil)
 
 	n := l.Nodes[1]
@@ -166,9 +168,9 @@ func TestRelayedConnectionsSurviveAReloadOfTheFirewall(t *testing.T) {
 	for _, damage := range []string{"flush ruleset", "flush table ip minato-relay", "delete table ip6 minato-relay"} {
 		// Nothing can relay a packet that arrives while the rules are gone, so the connections must be idle.
 		sendDelayedACKs(t, conns)
-		shell(t, n.NS, "nft %s", damage)
+		netnstest.Shellf(t, n.NS, "nft %s", damage)
 		_, err := n.Dataplane.DetectDrift(t.Context())
-		n.must(err)
+		must(t, err)
 		expectDrift(damage, true)
 
 		n.Apply(l.Snapshot)
@@ -179,10 +181,10 @@ func TestRelayedConnectionsSurviveAReloadOfTheFirewall(t *testing.T) {
 
 // After a pause of all machines, the nodes may disagree about the announcer for a moment.
 func TestConnectionsSurviveAMoveThatOnlyOneNodeHasSeen(t *testing.T) {
-	l := NewLAN(t, 3)
+	l := newLAN(t, 3)
 	l.Set(l.plain("- r"), nil)
 	l.Set(l.plain("r t"), nil)
-	conns := l.Clients[0].open(t, 5)
+	conns := open(t, l.Clients[0], 5)
 	l.Set(l.plain("t t r"), nil)
 
 	l.Nodes[2].Apply(l.Snapshot.Edit(func(e *model.Editor) { e.SetService(l.plain("t r t")) }))
@@ -192,7 +194,7 @@ func TestConnectionsSurviveAMoveThatOnlyOneNodeHasSeen(t *testing.T) {
 
 func TestClientsOfADeadAnnouncerAreResetAfterTheGracePeriod(t *testing.T) {
 	t.Parallel()
-	l := NewLAN(t, 2)
+	l := newLAN(t, 2)
 	web, db := l.Clients[0], l.Clients[0]
 	db.To = netip.AddrPortFrom(db.To.Addr(), 5432)
 	impatient := l.Service("blog", "r r", db.To)
@@ -223,18 +225,18 @@ func TestClientsOfADeadAnnouncerAreResetAfterTheGracePeriod(t *testing.T) {
 func TestAConnectionThatNoNodeKnowsIsReset(t *testing.T) {
 	t.Parallel()
 	for _, direct := range []bool{false, true} {
-		l := NewLAN(t, 3)
+		l := newLAN(t, 3)
 		set := func(pods string) {
 			s := l.web(pods)
 			s.DSR = direct
 			l.Set(s, nil)
 		}
 		set("r")
-		conns := []*Conn{l.Clients[0].MustDial(t), l.Clients[1].MustDial(t)}
+		conns := []*directreturn.Conn{l.Clients[0].MustDial(t), l.Clients[1].MustDial(t)}
 
 		set("- r")
 		set("- - r")
-		l.Nodes[0].forgetConnections()
+		forgetConnections(t, l.Nodes[0])
 		if direct {
 			l.settle()
 		}
@@ -245,6 +247,6 @@ func TestAConnectionThatNoNodeKnowsIsReset(t *testing.T) {
 }
 
 // forgetConnections is what happens after the pod has closed them while their clients were offline.
-func (n *Node) forgetConnections() {
-	n.must(n.NS.Do(func() error { return netlink.ConntrackTableFlush(netlink.ConntrackTable) }))
+func forgetConnections(t *testing.T, n *directreturn.Node) {
+	must(t, n.NS.Do(func() error { return netlink.ConntrackTableFlush(netlink.ConntrackTable) }))
 }

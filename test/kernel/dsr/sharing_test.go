@@ -10,14 +10,15 @@ import (
 	"testing"
 
 	"minato/internal/model"
+	"minato/test/kit/directreturn"
 )
 
-func (c Client) at(port uint16) Client {
+func atPort(c directreturn.Client, port uint16) directreturn.Client {
 	c.To = netip.AddrPortFrom(c.To.Addr(), port)
 	return c
 }
 
-func (c Client) expectPods(t *testing.T, want string) {
+func expectPods(t *testing.T, c directreturn.Client, want string) {
 	t.Helper()
 	if got := strings.Join(slices.Sorted(maps.Keys(c.Count(t, 80))), " "); got != want {
 		t.Errorf("%s leads to %s, want %s", c.To, got, want)
@@ -25,19 +26,19 @@ func (c Client) expectPods(t *testing.T, want string) {
 }
 
 func TestDifferentPodsShareAnAddress(t *testing.T) {
-	l := NewLAN(t, 3)
-	web, mail := l.Clients[0], l.Clients[0].at(25)
+	l := newLAN(t, 3)
+	web, mail := l.Clients[0], atPort(l.Clients[0], 25)
 	l.Set(l.Service("mail", "- -r -r", mail.To), nil)
 	l.Set(l.web("r - t"), nil)
-	mail.expectPods(t, "node2-1 node3-1")
-	web.expectPods(t, "node1-0")
+	expectPods(t, mail, "node2-1 node3-1")
+	expectPods(t, web, "node1-0")
 
 	l.Set(l.web("- - t"), nil)
-	web.expectPods(t, "node3-0")
+	expectPods(t, web, "node3-0")
 }
 
 func TestAnEdgeNodeWithoutAPodAnnounces(t *testing.T) {
-	l := NewLAN(t, 4)
+	l := newLAN(t, 4)
 	pools := *l.Snapshot.LoadBalancing
 	pool := pools.Pools[0]
 	pool.RestrictedByAdvertisements, pool.L2Advertisements = true,
@@ -54,7 +55,7 @@ func TestAnEdgeNodeWithoutAPodAnnounces(t *testing.T) {
 
 	l.Set(l.web("- - r r"), nil)
 	l.expectPods("node3-0 node4-0")
-	conns := append(l.Clients[0].open(t, 20), l.Clients[1].open(t, 20)...)
+	conns := append(open(t, l.Clients[0], 20), open(t, l.Clients[1], 20)...)
 
 	l.Set(l.web("r - r r"), nil)
 	l.expectPods("node1-0")
@@ -65,7 +66,7 @@ func TestAnEdgeNodeWithoutAPodAnnounces(t *testing.T) {
 	l.Set(l.web("r - r r"), l.Nodes[0])
 	l.expectPods("node3-0 node4-0")
 	expectAlive(t, "the death of that node", conns)
-	if got := l.Announcer(Addrs[0].Addr()).Name; got != "node2" {
+	if got := l.Announcer(directreturn.Addrs[0].Addr()).Name; got != "node2" {
 		t.Errorf("%s announces the address, want the other edge node", got)
 	}
 }

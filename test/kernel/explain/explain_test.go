@@ -25,7 +25,7 @@ import (
 	"minato/internal/inspect/explain/trace"
 	"minato/internal/model"
 	"minato/internal/text/layout"
-	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 const (
@@ -131,7 +131,7 @@ func compare(w *world, s *model.Snapshot, c connection, seen *counts) error {
 	}
 	if err != nil {
 		var text strings.Builder
-		_ = printer.WriteResult(&text, r, layout.Layout{}) // into memory
+		_ = printer.WriteResult(&text, r, layout.Layout{Verbose: true}) // into memory
 		err = fmt.Errorf("%w\n%s", err, text.String())
 	}
 	return err
@@ -214,7 +214,7 @@ func (c connection) delivered(w *world, s *model.Snapshot, r explain.Result, see
 		sticky = s.Service(model.ServiceName{Namespace: ns, Name: name}).SessionAffinity > 0
 	}
 	got := map[string]bool{}
-	within := netnstest.LongTimeout
+	within := poll.Timeout
 	if failing[explain.Dropped] || onwardFails {
 		within = silence
 	}

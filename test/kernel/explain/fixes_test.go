@@ -20,7 +20,7 @@ import (
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
 	"minato/internal/source/kube"
-	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/testenv"
 )
 
@@ -106,7 +106,7 @@ func (g *guarded) tryFix(a attempt, fix *explain.PolicyReport) {
 	if g.local { // the next obstacle is a node without the pod
 		a.entry = a.pod / podsPerNode
 	}
-	if err := g.judged(a).try(netnstest.LongTimeout); err != nil {
+	if err := g.judged(a).try(poll.Timeout); err != nil {
 		g.t.Errorf("%s%s: %v, after %+v", a.connection, a.path, err, fix)
 	}
 	var tries sync.WaitGroup

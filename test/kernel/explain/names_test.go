@@ -29,6 +29,7 @@ import (
 	"minato/internal/sys/netns"
 	"minato/internal/text/layout"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 var (
@@ -87,7 +88,7 @@ func (w *world) serveNames(ns netns.NS) {
 }
 
 func (w *world) resolve(name string) ([]netip.Addr, error) {
-	ctx, cancel := context.WithTimeout(w.t.Context(), netnstest.LongTimeout)
+	ctx, cancel := context.WithTimeout(w.t.Context(), poll.Timeout)
 	defer cancel()
 	return dnsserver.LookupAddrs(ctx, w.nodes[0].ns, netip.AddrPortFrom(dnsAddr, 53), name)
 }
@@ -213,7 +214,7 @@ func (w *world) compareName(s *model.Snapshot, c client, name, dir string, seen 
 		return err
 	}
 	var text strings.Builder
-	_ = printer.WriteResult(&text, r, layout.Layout{}) // into memory
+	_ = printer.WriteResult(&text, r, layout.Layout{Verbose: true}) // into memory
 	found, err := c.lookup(dir, name)
 	if err != nil {
 		return err
@@ -255,7 +256,7 @@ func (c connection) ends(r explain.Result) error {
 			possible = append(possible, b.Verdict)
 		}
 	}
-	within := netnstest.LongTimeout
+	within := poll.Timeout
 	if slices.Contains(possible, explain.Dropped) {
 		within = silence
 	}

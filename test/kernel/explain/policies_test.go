@@ -33,9 +33,8 @@ import (
 	"minato/internal/proxy"
 	"minato/internal/source/kube"
 	"minato/internal/text/layout"
-	"minato/test/kit/netnstest"
 	"minato/test/kit/policies"
-	testworld "minato/test/kit/world"
+	"minato/test/kit/poll"
 )
 
 const (
@@ -117,7 +116,7 @@ func (g *guarded) startProxy(n *node) {
 	if err := s.Publish(g.t.Context(), seen, func(model.ServiceName) bool { return false }); err != nil {
 		g.t.Fatal(err)
 	}
-	testworld.Eventually(g.t, netnstest.LongTimeout, func() error {
+	poll.OK(g.t, func() error {
 		if !s.Listening() {
 			return errors.New("the proxy does not listen")
 		}
@@ -271,12 +270,12 @@ func (g *guarded) compare(a attempt) error {
 	if err != nil {
 		return err
 	}
-	err = a.try(map[bool]time.Duration{true: netnstest.LongTimeout, false: silence}[a.allowed])
+	err = a.try(map[bool]time.Duration{true: poll.Timeout, false: silence}[a.allowed])
 	if (err == nil) == a.allowed && (r.Verdict == explain.Delivered) == a.allowed && r.Doubt == "" {
 		return nil
 	}
 	var text strings.Builder
-	_ = printer.WriteResult(&text, r, layout.Layout{}) // into memory
+	_ = printer.WriteResult(&text, r, layout.Layout{Verbose: true}) // into memory
 	return fmt.Errorf("%s%s: the evaluator allows it: %t; packets: %v; explain:\n%s", a.connection, a.path, a.allowed, err,
 		&text)
 }

@@ -63,7 +63,7 @@ type rollout struct {
 	end             chan string // of the page
 
 	mu      sync.Mutex
-	current Proxy
+	current proxyserver.Proxy
 	started uint16
 }
 

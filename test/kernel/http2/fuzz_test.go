@@ -28,7 +28,7 @@ import (
 const wait = time.Minute
 
 // engines has a proxy with each engine. Their backend describes each whole request in the header Seen.
-type engines struct{ own, standard Proxy }
+type engines struct{ own, standard proxyserver.Proxy }
 
 func summary(content []byte) string {
 	return fmt.Sprint(len(content), "/", crc32.ChecksumIEEE(content), " ")

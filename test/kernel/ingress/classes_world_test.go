@@ -18,20 +18,18 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/model"
+	"minato/test/kit/poll"
 )
 
 // eventually waits until get returns a text that contains want.
 func (w *world) eventually(want string, get func() string) {
 	w.t.Helper()
-	for deadline := time.Now().Add(wait); ; time.Sleep(2 * time.Millisecond) {
-		got := get()
-		if strings.Contains(got, want) {
-			return
+	poll.OK(w.t, func() error {
+		if got := get(); !strings.Contains(got, want) {
+			return fmt.Errorf("got %q, want %q", got, want)
 		}
-		if time.Now().After(deadline) {
-			w.t.Fatalf("got %q, want %q", got, want)
-		}
-	}
+		return nil
+	})
 }
 
 // front returns the Service of a class; an empty one while there is none.

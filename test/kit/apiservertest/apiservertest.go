@@ -5,6 +5,7 @@ package apiservertest
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -21,6 +22,7 @@ import (
 
 	"minato/internal/cluster/apiserver"
 	"minato/internal/model/netpol"
+	"minato/test/kit/poll"
 )
 
 // Timeout is how long a test waits for any condition. It is long enough for a loaded machine.
@@ -105,17 +107,12 @@ func Eventually(t testing.TB, condition func(ctx context.Context) string) {
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
 
-	for {
-		missing := condition(ctx)
-		if missing == "" {
-			return
+	poll.OKWithin(t, Timeout, func() error {
+		if missing := condition(ctx); missing != "" {
+			return errors.New(missing)
 		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("after %v: %s", Timeout, missing)
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
+		return nil
+	})
 }
 
 // RegisterNode registers a ready Node as its kubelet would, and waits until the controllers have removed its taints. It

@@ -20,6 +20,7 @@ import (
 	"minato/internal/cluster/nodes"
 	"minato/test/kit/load"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -92,7 +93,7 @@ func (w *World) Deploy(t testing.TB, name string) {
 	w.Kubectl(t, "apply", "-f", file)
 	w.Kubectl(t, "rollout", "status", "daemonset/"+name, "--timeout="+ready.String())
 	for _, k := range Kinds() {
-		world.Eventually(t, ready, func() error {
+		poll.OKWithin(t, ready, func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 			defer cancel()
 			l := w.Load(ctx, t, name, k, 10)
@@ -124,7 +125,7 @@ func (w *World) Load(ctx context.Context, t testing.TB, name string, k Kind, rat
 func (w *World) address(t testing.TB, name string, k Kind) (found netip.Addr) {
 	t.Helper()
 	service := name + "-" + strings.ToLower(k.Policy)
-	world.Eventually(t, ready, func() error {
+	poll.OKWithin(t, ready, func() error {
 		all := w.Kubectl(t, "get", "service", service, "-o", "jsonpath={.status.loadBalancer.ingress[*].ip}")
 		for _, ip := range strings.Fields(all) {
 			if a, err := netip.ParseAddr(ip); err == nil && a.Is6() == k.IPv6 {

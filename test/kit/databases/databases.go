@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"minato/internal/model"
-	"minato/test/kit/world"
+	"minato/test/kit/poll"
 )
 
 //go:embed pods.yaml
@@ -65,7 +65,7 @@ func (c Cluster) connect(t *testing.T, namespace string) {
 	c.in(t, namespace, "label pod second role-")
 	c.in(t, namespace, "label pods --selector=app=first role=primary --overwrite")
 	c.in(t, namespace, "exec deployment/first -- redis-cli SET server first")
-	world.Eventually(t, timeout, func() error {
+	poll.OKWithin(t, timeout, func() error {
 		got := c.Kubectl(t, "--namespace="+namespace, "exec", "clients", "--", "bash", "-c",
 			"for i in $(seq 20); do timeout 1 redis-cli -h db GET server 2>&1; done; true")
 		if strings.Count(got, "first") != 20 {
@@ -79,7 +79,7 @@ func (c Cluster) connect(t *testing.T, namespace string) {
 
 func (c Cluster) awaitSessions(t *testing.T, namespace string, want int) {
 	t.Helper()
-	world.Eventually(t, timeout, func() error {
+	poll.OKWithin(t, timeout, func() error {
 		if got := c.in(t, namespace, "exec deployment/first -- bash /scripts/count"); got != strconv.Itoa(want) {
 			return fmt.Errorf("the server in %s has %s sessions, want %d", namespace, got, want)
 		}

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package directreturn tests direct server return and the relay with real packets.
+// Package directreturn has what the tests of direct server return and of the relay share.
 //
 //	clients.go  connects to a load balancer address, whose pods answer with their name and the client's address
 //	lan.go      has nodes without an API, which get each snapshot when a test says so
@@ -46,42 +46,37 @@ type Client struct {
 
 var clientAddrs = map[bool]string{false: "172.30.0.8", true: "fd00:172:30::8"}
 
-// plugIn connects a namespace to a bridge, with the addresses that end in a number.
-func plugIn(t testing.TB, ns, lan netns.NS, bridge string, number int) {
-	port := fmt.Sprint("spread", number)
-	netnstest.AddVethPair(t, ns, "eth0", fmt.Sprintf("172.30.0.%d/24", number), lan, port, "")
-	shell(t, lan, "ip link set %s master %s", port, bridge)
-	shell(t, ns, `ip address add fd00:172:30::%d/64 dev eth0 nodad
-		sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1`, number)
-}
+// forward makes a machine route packets.
+const forward = "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1"
 
 // attach returns a namespace behind a router, which has the addresses that end in 1. Its own end in 2.
 func attach(t testing.TB, router netns.NS, name, net4, net6 string) netns.NS {
 	ns := netnstest.NewNamespace(t, name)
 	netnstest.AddVethPair(t, router, name, net4+"1/24", ns, "eth0", net4+"2/24")
-	shell(t, router, "ip address add %s1/64 dev %s nodad", net6, name)
-	shell(t, ns, "ip address add %s2/64 dev eth0 nodad; ip route add default via %[1]s1; ip route add default via %s1",
+	netnstest.Shellf(t, router, "ip address add %s1/64 dev %s nodad", net6, name)
+	netnstest.Shellf(t, ns, "ip address add %s2/64 dev eth0 nodad; ip route add default via %[1]s1; ip route add default via %s1",
 		net6, net4)
 	netnstest.WaitForIPv6Addrs(t, ns)
 	netnstest.WaitForIPv6Addrs(t, router)
 	return ns
 }
 
-func shell(t testing.TB, ns netns.NS, format string, v ...any) string {
-	t.Helper()
-	return netnstest.Run(t, ns, "bash", "-ec", fmt.Sprintf(format, v...)) // the sh of BusyBox prefers its own ip
+func macOf(t testing.TB, ns netns.NS) string {
+	return strings.Fields(netnstest.Shellf(t, ns, "ip -br link show eth0"))[2]
 }
 
-func macOf(t testing.TB, ns netns.NS) string {
-	return strings.Fields(shell(t, ns, "ip -br link show eth0"))[2]
-}
+// ClientPort is the port of the bridge behind which the Client is.
+const ClientPort = "dsr-client"
 
 // NewClient connects a Client to the bridge of a LAN.
 func NewClient(t testing.TB, lan netns.NS, bridge string) Client {
 	c := Client{NS: netnstest.NewNamespace(t, "client")}
-	plugIn(t, c.NS, lan, bridge, 8)
+	netnstest.AddVethPair(t, c.NS, "eth0", clientAddrs[false]+"/24", lan, ClientPort, "")
+	netnstest.Shellf(t, lan, "ip link set %s master %s", ClientPort, bridge)
+	netnstest.Shell(t, c.NS, "ip address add "+clientAddrs[true]+"/64 dev eth0 nodad", forward)
+
 	c.behind = attach(t, c.NS, "behind", "192.0.2.", "2001:db8::")
-	shell(t, c.NS, `for to in 192.0.2.2 2001:db8::2; do ip route add $to dev behind mtu lock 1280; done
+	netnstest.Shellf(t, c.NS, `for to in 192.0.2.2 2001:db8::2; do ip route add $to dev behind mtu lock 1280; done
 		nft 'add table inet router { chain out { type nat hook postrouting priority 100; iifname behind masquerade; }; }'`)
 	return c
 }

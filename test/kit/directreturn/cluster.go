@@ -15,7 +15,8 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/wake"
-	"minato/test/kit/world"
+	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 //go:embed pods.yaml
@@ -79,7 +80,7 @@ func (c *Cluster) Annotate(t *testing.T, on bool) {
 func (c *Cluster) AwaitPods(t *testing.T, want int) {
 	t.Helper()
 	for _, client := range c.Clients {
-		world.Eventually(t, 3*timeout, func() error {
+		poll.OKWithin(t, 3*timeout, func() error {
 			pods := map[string]bool{}
 			for range 30 * want {
 				conn, err := client.Dial(time.Second)
@@ -153,7 +154,7 @@ func (c *Cluster) ExpectShares(t *testing.T) {
 // announcer returns the node to which the first client sends.
 func (c *Cluster) announcer(t *testing.T) string {
 	client := c.Clients[0]
-	neighbor := shell(t, client.NS, "ip neigh show %s", client.To.Addr())
+	neighbor := netnstest.Shellf(t, client.NS, "ip neigh show %s", client.To.Addr())
 	for _, node := range nodes {
 		if ns, _ := c.Node(node); strings.Contains(neighbor, macOf(t, ns)) {
 			return node
@@ -211,10 +212,10 @@ func (c *Cluster) CompareThroughput(t *testing.T) {
 	for _, node := range nodes {
 		const shape = "tc qdisc add dev %s root tbf rate 100mbit burst 128k latency 20ms"
 		ns, port := c.Node(node)
-		shell(t, ns, shape, "eth0")
-		shell(t, c.Switch, shape, port)
-		defer shell(t, ns, "tc qdisc delete dev eth0 root")
-		defer shell(t, c.Switch, "tc qdisc delete dev %s root", port)
+		netnstest.Shellf(t, ns, shape, "eth0")
+		netnstest.Shellf(t, c.Switch, shape, port)
+		defer netnstest.Shellf(t, ns, "tc qdisc delete dev eth0 root")
+		defer netnstest.Shellf(t, c.Switch, "tc qdisc delete dev %s root", port)
 	}
 	measure := func(direct bool, pods int) (down, up float64) {
 		c.Annotate(t, direct)

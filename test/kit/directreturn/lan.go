@@ -32,8 +32,8 @@ type LAN struct {
 	Nodes    []*Node
 	Clients  []Client // for each of Addrs
 	Snapshot *model.Snapshot
+	Switch   netnstest.LAN
 	t        testing.TB
-	bridge   netns.NS
 }
 
 // Node has four pods, which are the ports from 8000 on in one namespace. Those of node1 are called node1-0 and so on.
@@ -51,9 +51,8 @@ type Node struct {
 
 // NewLAN returns nodes without rules.
 func NewLAN(t testing.TB, nodes int) *LAN {
-	l := &LAN{t: t, bridge: netnstest.NewNamespace(t, "lan"), Snapshot: model.EmptySnapshot()}
-	shell(t, l.bridge, "ip link add lan up type bridge mcast_snooping 0")
-	c := NewClient(t, l.bridge, "lan")
+	l := &LAN{t: t, Switch: netnstest.NewLAN(t), Snapshot: model.EmptySnapshot()}
+	c := NewClient(t, l.Switch.NS, netnstest.Bridge)
 	pool := model.Pool{Name: "lan", Ranges: []model.AddrRange{
 		{First: Addrs[0].Addr(), Last: netip.MustParseAddr("172.30.9.0")},
 		{First: Addrs[1].Addr(), Last: Addrs[1].Addr()}}}
@@ -77,12 +76,13 @@ func NewLAN(t testing.TB, nodes int) *LAN {
 func (l *LAN) addNode(i int) *Node {
 	t, name := l.t, fmt.Sprint("node", i)
 	net4, net6 := fmt.Sprintf("10.244.%d.", i), fmt.Sprintf("fd00:244:%d::", i)
-	n := &Node{t: t, NS: netnstest.NewNamespace(t, name)}
-	n.Node = &model.Node{Name: name, Ready: true, Netns: n.NS.Path(), Addrs: []netip.Addr{
-		netip.MustParseAddr(fmt.Sprint("172.30.0.", 10+i)), netip.MustParseAddr(fmt.Sprint("fd00:172:30::", 10+i)),
-	}, PodCIDRs: []netip.Prefix{netip.MustParsePrefix(net4 + "0/24"), netip.MustParsePrefix(net6 + "/64")}}
-	plugIn(t, n.NS, l.bridge, "lan", 10+i)
-	shell(t, n.NS, "sysctl -qw net.ipv4.conf.all.rp_filter=1")
+	addr4, addr6 := fmt.Sprint("172.30.0.", 10+i), fmt.Sprint("fd00:172:30::", 10+i)
+	n := &Node{t: t, NS: l.Switch.AddMachine(name, addr4+"/24", addr6+"/64")}
+	n.Node = &model.Node{Name: name, Ready: true, Netns: n.NS.Path(),
+		Addrs:    []netip.Addr{netip.MustParseAddr(addr4), netip.MustParseAddr(addr6)},
+		PodCIDRs: []netip.Prefix{netip.MustParsePrefix(net4 + "0/24"), netip.MustParsePrefix(net6 + "/64")}}
+	netnstest.Shell(t, n.NS, forward, "sysctl -qw net.ipv4.conf.all.rp_filter=1")
+
 	n.Pods = attach(t, n.NS, fmt.Sprint("pods", i), net4, net6)
 	for pod := range 4 {
 		server := &http.Server{Handler: page(fmt.Sprint(name, "-", pod))}
@@ -123,6 +123,9 @@ func (n *Node) must(err error) {
 
 // Restart replaces the parts of the node that pass packets on, as a new process does that takes over from the last.
 func (n *Node) Restart() { n.start(true) }
+
+// Crash is like Restart, for a process that has no predecessor to take over from.
+func (n *Node) Crash() { n.start(false) }
 
 func (n *Node) start(succeeding bool) {
 	log := slog.New(slog.NewTextHandler(n.t.Output(), nil))
@@ -192,7 +195,7 @@ func (l *LAN) Set(s *model.Service, lagging *Node) {
 	}
 	for _, a := range s.LoadBalancerAddrs {
 		if n := l.Announcer(a); n != nil && n != lagging {
-			shell(l.t, l.Clients[0].NS, "ip neigh replace %s lladdr %s dev eth0", a, macOf(l.t, n.NS))
+			netnstest.Shellf(l.t, l.Clients[0].NS, "ip neigh replace %s lladdr %s dev eth0", a, macOf(l.t, n.NS))
 		}
 	}
 }

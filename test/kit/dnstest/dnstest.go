@@ -121,16 +121,6 @@ func WantA(t testing.TB, r *dns.Msg, addr string) {
 	t.Errorf("want an A record %s, got:\n%v", addr, r)
 }
 
-// Await waits until ok returns true.
-func Await(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited a minute for %s", what)
-		}
-	}
-}
-
 // Brief is a reply in one line: its response code and its answers.
 func Brief(m *dns.Msg) string {
 	out := dns.RcodeToString[m.Rcode]

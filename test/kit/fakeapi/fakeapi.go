@@ -7,17 +7,14 @@
 package fakeapi
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
-	"net"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -35,8 +32,7 @@ type Object interface {
 	metav1.Object
 }
 
-// Server is the API. New makes one; it serves until its listeners are closed. Its methods may be called from any
-// goroutine.
+// Server is the API. New makes one, and Serve gives it an address. Its methods may be called from any goroutine.
 type Server struct {
 	// Selectors makes lists and watches obey selectors of labels and of the name. An object that leaves a selection is
 	// not reported. It must be set before the first request.
@@ -106,7 +102,7 @@ func (s *Server) happened(r *resource, typ watch.EventType, o Object) {
 func (s *Server) resourceOf(o Object) *resource {
 	kinds, _, err := scheme.Scheme.ObjectKinds(o)
 	if err != nil {
-		panic(fmt.Sprintf("feed: %T is of no Kubernetes API: %v", o, err))
+		panic(fmt.Sprintf("fakeapi: %T is of no Kubernetes API: %v", o, err))
 	}
 	plural, _ := meta.UnsafeGuessKindToResource(kinds[0])
 	return s.at(kinds[0].GroupVersion(), plural.Resource, kinds[0].Kind)
@@ -123,18 +119,6 @@ func (s *Server) at(gv schema.GroupVersion, name, kind string) *resource {
 		s.resources[path] = r
 	}
 	return r
-}
-
-// Serve answers on l until ctx ends, and returns when every client is gone.
-func (s *Server) Serve(ctx context.Context, l net.Listener) error {
-	srv := &http.Server{Handler: s, ReadHeaderTimeout: 10 * time.Second,
-		BaseContext: func(net.Listener) context.Context { return ctx }}
-	stop := context.AfterFunc(ctx, func() { srv.Close() })
-	defer stop()
-	if err := srv.Serve(l); ctx.Err() == nil {
-		return err
-	}
-	return nil
 }
 
 // ServeHTTP is the API.

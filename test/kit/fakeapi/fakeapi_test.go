@@ -1,7 +1,7 @@
 package fakeapi_test
 
 import (
-	"net"
+	"net/http/httptest"
 	"slices"
 	"testing"
 	"time"
@@ -23,14 +23,9 @@ func service(name, ip string) *corev1.Service {
 func TestAClientSeesWhatIsSetBeforeAndAfterItCame(t *testing.T) {
 	s := fakeapi.New()
 	s.Set(service("first", "10.96.0.1"), service("second", "10.96.0.2"))
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	served := make(chan error, 1)
-	go func() { served <- s.Serve(t.Context(), l) }()
-	t.Cleanup(func() { <-served })
-	client, err := kube.NewClient(&rest.Config{Host: "http://" + l.Addr().String()})
+	server := httptest.NewServer(s)
+	t.Cleanup(server.Close)
+	client, err := kube.NewClient(&rest.Config{Host: server.URL})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"minato/internal/sys/netns"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -235,7 +236,7 @@ func (c Client) dial(ctx context.Context, host string) (net.Conn, error) {
 // expectSpread waits until the calls reach a number of pods, and each gets at least half of its share.
 func (c Client) expectSpread(t *testing.T, host string, pods int) {
 	t.Helper()
-	world.Eventually(t, time.Minute, func() error {
+	poll.OK(t, func() error {
 		answers, err := c.Call(t.Context(), host, calls)
 		if err != nil {
 			return fmt.Errorf("call %s from %s: %w", host, c.Name, err)

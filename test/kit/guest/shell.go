@@ -13,14 +13,14 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"minato/test/kit/world"
+	"minato/test/kit/poll"
 )
 
 // Login waits until the user can log in. All commands run in this login session, until Logout.
 func (g *Guest) Login(t *testing.T) {
 	t.Helper()
 	g.Logout()
-	world.Eventually(t, Patience, func() error {
+	poll.OKWithin(t, Patience, func() error {
 		select {
 		case <-g.qemu.ended:
 			t.Fatal("the guest has ended")
@@ -109,7 +109,7 @@ func (g *Guest) Run(t *testing.T, script string, patterns ...string) string {
 func (g *Guest) Await(t *testing.T, script string, patterns ...string) (out string) {
 	t.Helper()
 	defer logTime(t, script, time.Now())
-	world.Eventually(t, Patience/2, func() (err error) {
+	poll.OKWithin(t, Patience/2, func() (err error) {
 		out, err = g.match(script, patterns)
 		return err
 	})

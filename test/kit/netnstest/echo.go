@@ -14,15 +14,11 @@ import (
 	"time"
 
 	"minato/internal/sys/netns"
+	"minato/test/kit/poll"
 )
 
-const (
-	// LongTimeout is how long a test waits for something that must happen. It is generous, because a busy machine may
-	// stall for seconds.
-	LongTimeout = time.Minute
-	// ShortTimeout is how long a test waits to confirm that something does not happen.
-	ShortTimeout = 2 * time.Second
-)
+// ShortTimeout is how long a test waits to confirm that something does not happen.
+const ShortTimeout = 2 * time.Second
 
 // EchoServer answers every connection or datagram with its name and the peer's address, as in "name 10.0.0.1:4711".
 type EchoServer struct {
@@ -87,9 +83,9 @@ type EchoReply struct {
 }
 
 // Echo connects from a namespace to an EchoServer, and returns its reply. network is "tcp" or "udp". It fails if the
-// connection is refused, or if no reply comes within LongTimeout.
+// connection is refused, or if no reply comes within poll.Timeout.
 func Echo(ns netns.NS, network, address string) (EchoReply, error) {
-	return echoWithTimeout(ns, network, address, LongTimeout)
+	return echoWithTimeout(ns, network, address, poll.Timeout)
 }
 
 // EchoWithShortTimeout is like Echo, but waits only for ShortTimeout. It is for tests that expect no reply, or that

@@ -1,7 +1,8 @@
 //go:build linux
 
-// Package netnstest creates small networks for tests out of network namespaces: a "host", an "internet" behind it, and
-// further namespaces on demand. None of them is connected to the real network.
+// Package netnstest builds the networks of tests out of network namespaces: a [LAN] with machines and nodes, pods behind
+// a node, or a host with an internet behind it. None of them is connected to the real network. It also runs commands
+// and echo servers in them.
 //
 // The package needs privileges and the programs that it runs; see package testenv. It sets up the environment of a
 // test, never the code under test.
@@ -20,11 +21,11 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"minato/internal/sys/netns"
+	"minato/test/kit/poll"
 	"minato/test/kit/testenv"
 )
 
@@ -107,12 +108,9 @@ func AddVethPair(t testing.TB, a netns.NS, aName, aAddr string, b netns.NS, bNam
 		Run(t, end.ns, "ip", "link", "set", end.name, "up")
 	}
 
-	for deadline := time.Now().Add(LongTimeout); !strings.Contains(Run(t, a, "ip", "link", "show", aName), "state UP"); {
-		if time.Now().After(deadline) {
-			t.Fatalf("link %s of %s does not come up", aName, a)
-		}
-		time.Sleep(time.Millisecond)
-	}
+	poll.Until(t, fmt.Sprintf("the carrier of %s in %s", aName, a), func() bool {
+		return strings.Contains(Run(t, a, "ip", "link", "show", aName), "state UP")
+	})
 }
 
 // Run runs a command in a namespace and returns its standard output. If the command fails, the test ends.
@@ -130,7 +128,7 @@ func Run(t testing.TB, ns netns.NS, argv ...string) string {
 // the kernel adds the routes of an address some time after the address itself.
 func WaitForIPv6Addrs(t testing.TB, ns netns.NS) {
 	t.Helper()
-	for deadline := time.Now().Add(LongTimeout); ; time.Sleep(5 * time.Millisecond) {
+	poll.OK(t, func() error {
 		// An address is usable once it is in the local routing table. waiting lists the addresses that are not there yet.
 		local := strings.Fields(Run(t, ns, "ip", "-6", "route", "show", "table", "local"))
 		waiting := slices.DeleteFunc(strings.Fields(Run(t, ns, "ip", "-6", "-br", "address", "show", "up")),
@@ -138,13 +136,11 @@ func WaitForIPv6Addrs(t testing.TB, ns netns.NS) {
 				p, err := netip.ParsePrefix(f)
 				return err != nil || slices.Contains(local, p.Addr().String())
 			})
-		if len(waiting) == 0 {
-			return
+		if len(waiting) > 0 {
+			return fmt.Errorf("these addresses cannot be used yet: %v", waiting)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("addresses that cannot be used yet: %v", waiting)
-		}
-	}
+		return nil
+	})
 }
 
 // TryRun runs a command in a namespace and returns its standard output. If the command fails, the error contains its

@@ -9,8 +9,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"sync"
@@ -24,6 +22,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/util/exec"
 	"k8s.io/cri-streaming/pkg/streaming/remotecommand"
+
+	"minato/test/kit/fakeapi"
 )
 
 // Process runs a command in a pod, and returns its exit code.
@@ -45,14 +45,10 @@ type API struct {
 
 // New serves the API at the loopback until the test ends. next answers all other requests.
 func New(t testing.TB, next http.Handler) *API {
-	a := &API{next: next, processes: map[string]Process{}, Kubeconfig: filepath.Join(t.TempDir(), "kubeconfig")}
+	a := &API{next: next, processes: map[string]Process{}}
 	server := httptest.NewServer(a)
 	t.Cleanup(server.Close)
-	text := fmt.Sprintf("apiVersion: v1\nkind: Config\nclusters: [{name: c, cluster: {server: %q}}]\n"+
-		"contexts: [{name: c, context: {cluster: c}}]\ncurrent-context: c\n", server.URL)
-	if err := os.WriteFile(a.Kubeconfig, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	a.Kubeconfig = fakeapi.WriteKubeconfig(t, server.URL)
 	return a
 }
 

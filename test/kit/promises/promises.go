@@ -4,7 +4,7 @@
 // A test beside each of these reads what the code offers today, and calls Keep. The test fails if a promise is gone,
 // and not if something is new. Before a release, add the new things to the lists:
 //
-//	PROMISES=add go test -run Promises ./...
+//	PROMISES=add make test-unit test-kernel test-e2e test-oracle RUN=Promises
 //
 // This never removes a promise.
 package promises
@@ -40,7 +40,7 @@ func Check(list string, today Set) error {
 	dir, err := os.Getwd()
 	for ; err == nil && dir != "/"; dir = filepath.Dir(dir) {
 		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
-			return check(filepath.Join(dir, "test", "promises", list+".txt"), today, os.Getenv("PROMISES") == "add")
+			return check(filepath.Join(dir, "test", "kit", "promises", list+".txt"), today, os.Getenv("PROMISES") == "add")
 		}
 	}
 	return errors.Join(errors.New("the test runs outside the module"), err)

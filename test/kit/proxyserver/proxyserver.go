@@ -4,16 +4,17 @@ package proxyserver
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"net/netip"
 	"path/filepath"
 	"sync"
 	"testing"
-	"time"
 
 	"minato/internal/model"
 	"minato/internal/proxy"
 	"minato/internal/route"
+	"minato/test/kit/poll"
 )
 
 // Proxy is a proxy at 127.0.0.1.
@@ -48,11 +49,12 @@ func Start(t testing.TB, cfg proxy.Config, backend string, protocol model.Upstre
 		}
 	})
 	t.Cleanup(stop)
-	for deadline := time.Now().Add(time.Minute); !server.Listening(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("the proxy does not listen: %s", server.Problem())
+	poll.OK(t, func() error {
+		if !server.Listening() {
+			return errors.New("the proxy does not listen: " + server.Problem())
 		}
-	}
+		return nil
+	})
 	ports, _ := server.ListenPorts()
 	return Proxy{netip.AddrPortFrom(loopback, ports.HTTP), netip.AddrPortFrom(loopback, ports.HTTPS), stop}
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -29,10 +30,10 @@ var (
 // seeIt has a pattern for the output of each command under "See it".
 var seeIt = map[string]string{
 	"bin/minato tutorial":                            `(?s)kinds.*names`,
-	"bin/minato status":                              `(?m)^node3 `,
+	"bin/minato status":                              `(?m)^healthy +3 nodes`,
 	"k expose deployment nginx --name=web --port=80": `service/web exposed`,
 	"k exec deploy/debugger -- curl -sI --retry 5 --retry-all-errors web": `200 OK`,
-	"bin/minato flows svc/web": `default/debugger-.* default/web .* default/nginx-`,
+	"bin/minato flows svc/web": `(?m)^default/debugger +default/web:80 +ok `,
 	"k create ingress web --class=minato --rule='web.example.com/*=web:80'": `/web created`,
 	"k exec deploy/debugger -- curl -fsI --retry 5 --retry-all-errors -H 'Host: web.example.com' " +
 		"minato-ingress.kube-system": `200 OK`,
@@ -121,7 +122,7 @@ func follow(t *testing.T, patience time.Duration, run func(line string) world.Re
 		if strings.HasPrefix(line, "bin/minato explain ") {
 			line = onTerminal(line)
 		}
-		world.Eventually(t, patience, func() error { // a change takes a moment to reach the nodes
+		poll.OKWithin(t, patience, func() error { // a change takes a moment to reach the nodes
 			err := sameSession(want, run(kFunction+line).Output())
 			if changes.MatchString(line) && err != nil {
 				t.Fatalf("%s: %v", line, err) // a second try would fail for another reason

@@ -195,7 +195,7 @@ func cache(t *testing.T) string {
 func load(t *testing.T, name string) v1.Image {
 	t.Helper()
 	testenv.RequireBinary(t, "apt-get")
-	testenv.SkipUnlessSelected(t, "ci") // it downloads the packages of all images
+	testenv.RequireMake(t) // it downloads the packages of all images
 	files, err := allTars()
 	if err != nil {
 		t.Fatal(err)

@@ -13,10 +13,10 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/testenv"
 )
 
@@ -197,13 +197,7 @@ func (r *Router) AwaitRoutes(want ...string) {
 
 func (r *Router) await(check func() error) {
 	r.t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			r.t.Fatalf("%s: %v", r.kind, err)
-		}
+	if err := poll.Retry(poll.Timeout, check); err != nil {
+		r.t.Fatalf("%s: %v", r.kind, err)
 	}
 }

@@ -5,5 +5,5 @@
 // programs or clients notice it, and measures how long Chromium takes to show the cause. The subtest "healthy" restarts
 // all Deployments in turn, and expects no problem.
 //
-// `make test-shop` runs this on `minato up`, and `make test-cluster RUN=TestShop` on a cluster of kubeadm.
+// test/e2e/shop runs this on `minato up`, and TestShop in test/cluster/kubeadm on a cluster of kubeadm.
 package shop

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -95,7 +96,7 @@ func (s *shop) openDashboard(t *testing.T) *page {
 	daemon := s.Daemon(t, "/", s.dashboardCommand()...)
 	address := regexp.MustCompile(`(?m)^http://\S+/$`)
 	var url string
-	world.Eventually(t, time.Minute, func() error {
+	poll.OK(t, func() error {
 		url = address.FindString(daemon.Output())
 		if url == "" {
 			return fmt.Errorf("minato dashboard prints no address: %q", daemon.Output())

@@ -21,6 +21,7 @@ import (
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -87,7 +88,7 @@ func start(t *testing.T, c Cluster) *shop {
 
 	s.deploy(t)
 	var ingressAddress string
-	world.Eventually(t, settleTime, func() error {
+	poll.OKWithin(t, settleTime, func() error {
 		ingressAddress = s.Kubectl(t, "get", "--namespace=shop", "ingress/boutique-storefront",
 			"--output=jsonpath={.status.loadBalancer.ingress[0].ip}")
 		if ingressAddress == "" {
@@ -181,7 +182,7 @@ func (s *shop) awaitWorking(t *testing.T) {
 		}
 	}
 
-	world.Eventually(t, settleTime, func() error {
+	poll.OKWithin(t, settleTime, func() error {
 		for _, caller := range callers {
 			results, err := s.results(t.Context(), caller)
 			if err != nil {
@@ -201,7 +202,7 @@ func (s *shop) awaitWorking(t *testing.T) {
 func (s *shop) awaitSymptom(t *testing.T, want symptom) (result string) {
 	t.Helper()
 	pattern := regexp.MustCompile(want.result)
-	world.Eventually(t, settleTime, func() error {
+	poll.OKWithin(t, settleTime, func() error {
 		results, err := s.results(t.Context(), want.caller)
 		if err != nil {
 			return err

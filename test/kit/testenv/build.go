@@ -4,10 +4,8 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 )
 
 // Build compiles a package into a static binary, and calls [TrackSources] for it.
@@ -16,21 +14,6 @@ func Build(file, pkg string, flags ...string) error {
 		return err
 	}
 	return TrackSources(pkg)
-}
-
-// BuildOnce is like [Build], for a binary that several tests share. The returned path function builds the binary on its
-// first call. TestMain must call remove at the end.
-func BuildOnce(pkg string, flags ...string) (path func() (string, error), remove func()) {
-	var dir string
-	path = sync.OnceValues(func() (file string, err error) {
-		dir, err = os.MkdirTemp("", "minato-test-")
-		if err != nil {
-			return "", err
-		}
-		file = filepath.Join(dir, filepath.Base(pkg))
-		return file, Build(file, pkg, flags...)
-	})
-	return path, func() { os.RemoveAll(dir) }
 }
 
 // TrackSources makes the test's cached result depend on the sources of a binary that it starts. Go's test cache only

@@ -1,15 +1,14 @@
-// Package testenv lets a test declare what it needs: privileges, a binary, or time. If that is missing, the test is
+// Package testenv lets a test declare what it needs: privileges, a binary, or make. If that is missing, the test is
 // skipped with the reason and the command that would run it. If $CI is set, the test fails instead.
 package testenv
 
 import (
-	"flag"
 	"os"
 	"os/exec"
 	"testing"
 )
 
-// SkipPrefix starts every skip message of this package, so that test/cmd/tally can list the reasons for skipped tests.
+// SkipPrefix starts every skip message of this package, so that test/cmd/tally can list the reasons.
 const SkipPrefix = "left out: "
 
 // SkipUnsupported skips a test that this machine cannot run, or fails it in CI. The reason should end with the fix.
@@ -39,31 +38,31 @@ func RequireBinary(t testing.TB, name string) string {
 	return path
 }
 
-// RequireEnv returns an environment variable that the given make target sets. If the variable is empty, it skips the
-// test, even in CI.
-func RequireEnv(t testing.TB, name, target string) string {
+// RequireMake is for suites that start clusters or take many minutes. They run only through make, which builds minato
+// and lifts Go's limit of ten minutes. So a plain `go test ./...` leaves them out.
+func RequireMake(t testing.TB) {
 	t.Helper()
-	value := os.Getenv(name)
-	if value == "" {
-		t.Skip(SkipPrefix + name + " is not set; run `make " + target + "`")
-	}
-	return value
-}
-
-// SkipUnlessSelected skips a heavy test unless -run or -bench is given. target names the make target that runs it.
-func SkipUnlessSelected(t testing.TB, target string) {
-	t.Helper()
-	if flag.Lookup("test.run").Value.String() == "" && flag.Lookup("test.bench").Value.String() == "" {
-		t.Skip(SkipPrefix + "too heavy for a plain `go test`; select it with -run, or run `make " + target + "`")
+	if os.Getenv(minatoVariable) == "" {
+		SkipUnsupported(t, "this suite runs only through make, as in `make test-e2e SUITE=walkthrough RUN=TestName`")
 	}
 }
 
-// SkipIfShort skips a slow test under -short. scripts/packages looks for calls of this and the next two functions, so
-// that `make ci` runs their packages in full.
+// minatoVariable is set by make.
+const minatoVariable = "MINATO_BIN"
+
+// Minato returns the path of the minato under test. It implies [RequireMake].
+func Minato(t testing.TB) string {
+	t.Helper()
+	RequireMake(t)
+	return os.Getenv(minatoVariable)
+}
+
+// SkipIfShort skips a test under -short. CI uses that flag where it has no time for everything: with the race detector,
+// and for the tiers above the kernel's. The make target of the test's tier runs it.
 func SkipIfShort(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip(SkipPrefix + "too slow for -short; run `make ci`")
+		t.Skip(SkipPrefix + "too slow for -short; the make target of its tier runs it")
 	}
 }
 
@@ -82,4 +81,19 @@ func PropertyTestRounds[N int | uint64](all N) N {
 		return (all + 9) / 10
 	}
 	return all
+}
+
+// PublicTempDir is like t.TempDir, but every user may read it.
+func PublicTempDir(t testing.TB) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "minato-test-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+
+	if err := os.Chmod(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	return dir
 }

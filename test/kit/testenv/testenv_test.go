@@ -20,8 +20,7 @@ func TestWhatIsLackingIsNamed(t *testing.T) {
 	if need := map[string]func(testing.TB){
 		"sh":         func(t testing.TB) { RequireBinary(t, "sh") },
 		"absent":     func(t testing.TB) { RequireBinary(t, "no-such-program") },
-		"variable":   func(t testing.TB) { RequireEnv(t, "NO_SUCH_VARIABLE", "target") },
-		"request":    func(t testing.TB) { SkipUnlessSelected(t, "target") },
+		"make":       RequireMake,
 		"privileges": RequirePrivileges,
 		"time":       SkipIfShort,
 	}[os.Getenv(subject)]; need != nil {
@@ -33,11 +32,10 @@ func TestWhatIsLackingIsNamed(t *testing.T) {
 		{"sh", "CI=true", "", "--- PASS"},
 		{"absent", "", "", "left out: no-such-program is not on the PATH.*--- SKIP"},
 		{"absent", "CI=true", "", "no-such-program is not on the PATH.*--- FAIL"},
-		{"variable", "CI=true", "", "left out: NO_SUCH_VARIABLE .*make target.*--- SKIP"},
-		{"variable", "NO_SUCH_VARIABLE=1", "", "--- PASS"},
-		{"request", "CI=true", "", "left out: .*make target.*--- SKIP"},
-		{"request", "", "-test.run=.", "--- PASS"},
-		{"time", "CI=true", "-test.short", "left out: .*make ci.*--- SKIP"},
+		{"make", "MINATO_BIN=", "", "left out: .*only through make.*--- SKIP"},
+		{"make", "CI=true MINATO_BIN=", "", "only through make.*--- FAIL"},
+		{"make", "CI=true MINATO_BIN=minato", "", "--- PASS"},
+		{"time", "CI=true", "-test.short", "left out: too slow for -short.*--- SKIP"},
 		{"time", "", "", "--- PASS"},
 		{"privileges", "", "", "--- PASS"},
 		{"privileges", without + "sys_admin", "", "left out: root lacks .*--- SKIP"},
@@ -59,7 +57,6 @@ func TestWhatIsLackingIsNamed(t *testing.T) {
 }
 
 func TestACachedResultHidesNoChangeInAProgram(t *testing.T) {
-	SkipIfShort(t)
 	build, err := os.ReadFile("build.go")
 	if err != nil {
 		t.Fatal(err)

@@ -20,6 +20,7 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/testenv"
 )
 
@@ -49,7 +50,7 @@ func BrowseIn(t testing.TB, ns netns.NS, url string, flags ...string) *Browser {
 		t.Fatal(err)
 	}
 	// A killed process may still write a file, so the first attempt can fail.
-	t.Cleanup(func() { Eventually(t, browserTime, func() error { return os.RemoveAll(profile) }) })
+	t.Cleanup(func() { poll.OKWithin(t, browserTime, func() error { return os.RemoveAll(profile) }) })
 	argv := append([]string{
 		"--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run",
 		"--disable-sync",
@@ -71,7 +72,7 @@ func BrowseIn(t testing.TB, ns netns.NS, url string, flags ...string) *Browser {
 	end.Go(func() { _ = cmd.Wait() })
 	t.Cleanup(func() { cancel(); end.Wait() })
 	b := &Browser{ns: ns}
-	Eventually(t, browserTime, func() error { return b.connect(t.Context(), profile) })
+	poll.OKWithin(t, browserTime, func() error { return b.connect(t.Context(), profile) })
 	t.Cleanup(func() { b.conn.Close() })
 	b.do(t, "Page.enable", nil)
 	b.Open(t, url)
@@ -173,7 +174,7 @@ func (b *Browser) Eval(t testing.TB, script string) string {
 // Until waits until the page's JavaScript has a value that is not "", false or undefined, and returns it.
 func (b *Browser) Until(t testing.TB, script string) (value string) {
 	t.Helper()
-	Eventually(t, browserTime, func() error {
+	poll.OKWithin(t, browserTime, func() error {
 		if value = b.Eval(t, script); value == "" || value == "false" {
 			return fmt.Errorf("the page never has %s:\n%s", script, b.Eval(t, "document.body?.innerText"))
 		}

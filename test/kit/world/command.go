@@ -148,20 +148,3 @@ func (w *World) writePrograms() error {
 	}
 	return nil
 }
-
-// Eventually asks again and again until check returns nil. It ends the test with the last error when the time is up.
-func Eventually(t testing.TB, within time.Duration, check func() error) {
-	t.Helper()
-	deadline := time.Now().Add(within)
-	// The pauses grow, because most checks start kubectl, which takes the CPU from what the test waits for.
-	for pause := 100 * time.Millisecond; ; pause = min(pause*3/2, 700*time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("still after %v: %v", within, err)
-		}
-		time.Sleep(pause)
-	}
-}

@@ -8,9 +8,9 @@ import (
 	"os"
 	"syscall"
 	"testing"
-	"time"
 
 	"minato/internal/run/instance"
+	"minato/test/kit/poll"
 )
 
 // Signal sends a signal to the instance's process, and returns the id of that process.
@@ -30,7 +30,7 @@ func (w *World) Signal(t testing.TB, signal syscall.Signal) (pid int) {
 func (w *World) Kill(t testing.TB) {
 	t.Helper()
 	pid := w.Signal(t, syscall.SIGKILL)
-	Eventually(t, time.Minute, func() error {
+	poll.OK(t, func() error {
 		if err := syscall.Kill(pid, 0); err != syscall.ESRCH {
 			return fmt.Errorf("process %d: %v", pid, err)
 		}
@@ -44,7 +44,7 @@ func (w *World) AwaitNamesOnDisk(t testing.TB, service string, nodes ...string) 
 	entry := append([]byte{byte(len(service))}, service...)
 	for _, node := range nodes {
 		file := w.instance(t).DNSNamesFile(node)
-		Eventually(t, time.Minute, func() error {
+		poll.OK(t, func() error {
 			if b, err := os.ReadFile(file); err != nil || !bytes.Contains(b, entry) {
 				return fmt.Errorf("the Service %s is not in %s (%v)", service, file, err)
 			}

@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/testenv"
 )
 
 // ExistingVariable names the file of an Existing cluster. If it is set, Start uses this cluster, and no `minato up`.
@@ -36,7 +37,7 @@ func attach(t testing.TB, file string) *World {
 	if err != nil {
 		t.Fatalf("read the existing cluster: %v", err)
 	}
-	minato := program(t)
+	minato := testenv.Minato(t)
 	w := &World{
 		Topology: &netnstest.Topology{Host: netns.FromPath(e.Host), Internet: netns.FromPath(e.Internet)},
 		Internet: newInternet(t, netns.FromPath(e.Internet)),

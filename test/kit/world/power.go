@@ -38,7 +38,7 @@ type Machine struct {
 func NewMachine(t testing.TB) *Machine {
 	t.Helper()
 	testenv.RequirePrivileges(t)
-	minato := program(t)
+	minato := testenv.Minato(t)
 	dir, err := os.MkdirTemp("", dirPrefix)
 	if err != nil {
 		t.Fatal(err)

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // Terminal is a command that runs on the host in a pseudo terminal, as under a person's hands. One goroutine may use
@@ -126,7 +127,7 @@ func (m *Terminal) Expect(t testing.TB, within time.Duration, pattern string) st
 	t.Helper()
 	re := regexp.MustCompile(pattern)
 	var before string
-	Eventually(t, within, func() error {
+	poll.OKWithin(t, within, func() error {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		fresh := m.screen.String()[m.seen:]

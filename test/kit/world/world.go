@@ -5,7 +5,6 @@ package world
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -59,7 +58,7 @@ func Start(t testing.TB, c Config) *World {
 	if file := os.Getenv(ExistingVariable); file != "" {
 		return attach(t, file)
 	}
-	minato := program(t)
+	minato := testenv.Minato(t)
 	sweep(t, minato)
 	// Not t.TempDir: a path with the test's name in it is too long for a socket.
 	dir, err := os.MkdirTemp("", dirPrefix)
@@ -200,7 +199,7 @@ func (w *World) report(t testing.TB) {
 		t.Logf("end of %s:\n%s", file, strings.Join(lines[max(0, len(lines)-60):], "\n"))
 	}
 	for _, argv := range [][]string{
-		w.minato("status"),
+		w.minato("status", "-v"),
 		w.minato("kubectl", "get", "node,pod,svc,endpointslice", "-A", "-o", "wide"),
 		w.minato("kubectl", "get", "events", "-A", "--sort-by=.lastTimestamp"),
 	} {
@@ -208,30 +207,3 @@ func (w *World) report(t testing.TB) {
 		t.Logf("%s: %v\n%s", strings.Join(argv[1:], " "), r.Err, r.Output())
 	}
 }
-
-// program returns $MINATO_BIN, or else minato built from this checkout.
-func program(t testing.TB) string {
-	t.Helper()
-	file, err := filepath.Abs(os.Getenv("MINATO_BIN"))
-	if os.Getenv("MINATO_BIN") == "" {
-		testenv.SkipUnlessSelected(t, "test-all")
-		file, err = build()
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	return file
-}
-
-// build builds minato once for all tests of a process.
-var build = sync.OnceValues(func() (string, error) {
-	mod, err := exec.Command("go", "env", "GOMOD").Output()
-	if err != nil {
-		return "", fmt.Errorf("find the module: %w", err)
-	}
-	root := filepath.Dir(strings.TrimSpace(string(mod)))
-	if out, err := exec.Command("make", "-C", root, "build").CombinedOutput(); err != nil {
-		return "", fmt.Errorf("make build: %w\n%s", err, out)
-	}
-	return filepath.Join(root, "bin", "minato"), testenv.TrackSources("minato/cmd/...")
-})

@@ -16,7 +16,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/proxy"
-	judged "minato/test/kit/proxyserver"
+	"minato/test/kit/proxyserver"
 )
 
 func TestHTTP2Conformance(t *testing.T) {
@@ -25,7 +25,7 @@ func TestHTTP2Conformance(t *testing.T) {
 		_, _ = io.WriteString(w, "all is well") // h2spec skips some tests for a shorter body
 	}))
 	t.Cleanup(backend.Close)
-	at := judged.StartProxy(t, proxy.Config{}, backend.Listener.Addr().String(), model.HTTP).Secure
+	at := proxyserver.Start(t, proxy.Config{}, backend.Listener.Addr().String(), model.HTTP).Secure
 	c := &config.Config{Host: at.Addr().String(), Port: int(at.Port()), Path: "/", TLS: true, Insecure: true,
 		Timeout: 5 * time.Second, MaxHeaderLen: 4000, Strict: true}
 	run := 0

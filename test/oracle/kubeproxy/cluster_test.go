@@ -49,16 +49,10 @@ var (
 
 const healthPort = 31999
 
-// sh runs lines of a shell script in a namespace.
-func (c *cluster) sh(ns netns.NS, lines ...string) {
-	c.t.Helper()
-	netnstest.Run(c.t, ns, "sh", "-ec", strings.Join(lines, "\n"))
-}
-
 // ip runs commands of the program ip in a namespace.
 func (c *cluster) ip(ns netns.NS, lines ...string) {
 	c.t.Helper()
-	c.sh(ns, "ip -batch - <<END", strings.Join(lines, "\n"), "END")
+	netnstest.Shell(c.t, ns, "ip -batch - <<END", strings.Join(lines, "\n"), "END")
 }
 
 func newCluster(t *testing.T, s setting) *cluster {
@@ -98,7 +92,7 @@ func (c *cluster) connect() {
 			filepath.Base(to.Path()))
 	}
 	for _, n := range []netns.NS{c.node1, c.node2} { // errors by ICMP must not be limited, or a refusal would be silent
-		c.sh(n, "cd /proc/sys/net", "echo 1 | tee ipv4/ip_forward ipv6/conf/all/forwarding",
+		netnstest.Shell(c.t, n, "cd /proc/sys/net", "echo 1 | tee ipv4/ip_forward ipv6/conf/all/forwarding",
 			"echo 0 | tee ipv4/icmp_ratemask ipv6/icmp/ratelimit ipv4/conf/*/rp_filter ipv4/conf/*/send_redirects",
 			"echo > ipv6/icmp/ratemask")
 	}

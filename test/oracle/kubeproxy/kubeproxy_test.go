@@ -13,7 +13,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -23,24 +22,9 @@ import (
 
 	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/testenv"
 	"minato/test/oracle/kubeproxy/upstream"
 )
-
-// kubeProxy is the program of the module that go.mod names, built once.
-var kubeProxy = sync.OnceValues(func() (string, error) { return build(".", "k8s.io/kubernetes/cmd/kube-proxy") })
-
-// build builds a program with the module in a folder, and returns its path.
-func build(module, program string) (string, error) {
-	dir, err := tempDir()
-	if err != nil {
-		return "", err
-	}
-	at := filepath.Join(dir, filepath.Base(program))
-	if out, err := exec.Command("go", "build", "-C", module, "-o", at, program).CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build %s: %w\n%s", program, err, out)
-	}
-	return at, nil
-}
 
 // kubeProxyExceptions are what real packets meet by kube-proxy otherwise than by its tests, which interpret rules.
 var kubeProxyExceptions = []exception{
@@ -51,10 +35,8 @@ var kubeProxyExceptions = []exception{
 
 // The control: the same packets, with kube-proxy itself on the node.
 func TestPacketsGoWhereKubeProxySendsThemByKubeProxyItself(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it starts kube-proxy once for each of upstream's tests, which takes minutes")
-	}
-	bin, err := kubeProxy()
+	testenv.SkipIfShort(t) // it starts kube-proxy once for each of upstream's tests
+	bin, err := testenv.BuildShared("k8s.io/kubernetes/cmd/kube-proxy")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,49 +65,18 @@ func (w *world) startKubeProxy(t *testing.T, bin string, b upstream.Block) {
 	for _, s := range b.Slices {
 		api.Set(s.DeepCopy())
 	}
-	l, err := w.node.Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
+
+	kubeconfig := fakeapi.Serve(t, w.node, "127.0.0.1:0", api).Kubeconfig
+	config := filepath.Join(t.TempDir(), "config.yaml")
+	if err := os.WriteFile(config, []byte(kubeProxyConfig(b, kubeconfig)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var served sync.WaitGroup
-	served.Go(func() { api.Serve(ctx, l) })
-	dir := t.TempDir()
-	config := filepath.Join(dir, "config.yaml")
-	if err := os.WriteFile(config, []byte(kubeProxyConfig(b, "http://"+l.Addr().String(), dir)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	var log strings.Builder
-	cmd := exec.Command(bin, "--config", config)
-	cmd.Stdout, cmd.Stderr = &log, &log
-	if err := netnstest.Start(w.node, cmd); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		cmd.Process.Kill()
-		cmd.Wait()
-		cancel()
-		served.Wait()
-		if t.Failed() {
-			t.Log(log.String())
-		}
-	})
+
+	netnstest.StartProcess(t, w.node, exec.Command(bin, "--config", config))
 	w.waitSynced(t, b)
 }
 
-func writeKubeconfig(api, dir string) string {
-	kubeconfig := filepath.Join(dir, "kubeconfig")
-	content := fmt.Sprintf(
-		"apiVersion: v1\nkind: Config\nclusters: [{name: c, cluster: {server: %q}}]\nusers: [{name: u}]\n"+
-			"contexts: [{name: c, context: {cluster: c, user: u}}]\ncurrent-context: c\n", api)
-	if err := os.WriteFile(kubeconfig, []byte(content), 0o600); err != nil {
-		panic(err)
-	}
-	return kubeconfig
-}
-
-func kubeProxyConfig(b upstream.Block, api, dir string) string {
-	kubeconfig := writeKubeconfig(api, dir)
+func kubeProxyConfig(b upstream.Block, kubeconfig string) string {
 	var pods, nodePorts []string
 	if b.KnowsPods {
 		pods = []string{podCIDRs[0].String(), podCIDRs[1].String()}

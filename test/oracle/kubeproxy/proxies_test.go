@@ -3,15 +3,11 @@
 package kubeproxy
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
-	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -21,6 +17,7 @@ import (
 	proxyutil "k8s.io/kubernetes/pkg/proxy/util"
 	utiliptables "k8s.io/kubernetes/pkg/util/iptables"
 
+	"minato/test/kit/agenttest"
 	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"
 	"minato/test/oracle/kubeproxy/upstream"
@@ -84,12 +81,9 @@ func (c *cluster) startKubeProxy() {
 func (c *cluster) removeKubeProxy() {
 	for _, f := range c.families {
 		program := map[corev1.IPFamily]string{corev1.IPv4Protocol: "iptables", corev1.IPv6Protocol: "ip6tables"}[f.name]
-		c.sh(c.node1, "rules=$("+program+"-save | grep -v KUBE-)", `echo "$rules" | `+program+"-restore -w")
+		netnstest.Shell(c.t, c.node1, "rules=$("+program+"-save | grep -v KUBE-)", `echo "$rules" | `+program+"-restore -w")
 	}
 }
-
-// agent is minato-agent, built once.
-var agent = sync.OnceValues(func() (string, error) { return build("../../..", "minato/cmd/minato-agent") })
 
 // agentFlags are the flags of kube-proxy for the setting.
 func (c *cluster) agentFlags() []string {
@@ -104,8 +98,8 @@ func (c *cluster) agentFlags() []string {
 	return flags
 }
 
-// startAgent runs minato-agent on node1 until stop is called.
-func (c *cluster) startAgent(program string) (stop func()) {
+// startAgent runs minato-agent on node1.
+func (c *cluster) startAgent() *netnstest.Process {
 	t, api := c.t, fakeapi.New()
 	api.Set(c.node())
 	for _, s := range c.services {
@@ -114,37 +108,14 @@ func (c *cluster) startAgent(program string) (stop func()) {
 	for _, s := range c.slices {
 		api.Set(s.DeepCopy())
 	}
-	l, err := c.node1.Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
 	dir, err := os.MkdirTemp("", "minato-oracle-") // the path of t.TempDir is too long for a socket
 	if err != nil {
 		t.Fatal(err)
 	}
-	var log strings.Builder
-	cmd := exec.Command(program, append(c.agentFlags(), "--components=proxy", "--node-name=node1",
-		"--state-dir="+filepath.Join(dir, "state"),
-		"--kubeconfig="+writeKubeconfig("http://"+l.Addr().String(), dir))...)
-	cmd.Stdout, cmd.Stderr = &log, &log
-	if err := netnstest.Start(c.node1, cmd); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var served sync.WaitGroup
-	served.Go(func() { api.Serve(ctx, l) })
-	stop = sync.OnceFunc(func() {
-		cmd.Process.Kill()
-		cmd.Wait()
-		cancel()
-		served.Wait()
-		os.RemoveAll(dir)
-	})
-	t.Cleanup(func() {
-		if stop(); t.Failed() {
-			t.Log(log.String())
-		}
-	})
+	t.Cleanup(func() { os.RemoveAll(dir) })
+
+	agent := agenttest.Start(t, c.node1, append(c.agentFlags(), "--components=proxy", "--node-name=node1",
+		"--state-dir="+dir, "--kubeconfig="+fakeapi.Serve(t, c.node1, "127.0.0.1:0", api).Kubeconfig)...)
 	(&world{node: c.node1}).waitSynced(t, upstream.Block{IPv6: c.dualStack})
-	return stop
+	return agent
 }

@@ -21,6 +21,7 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // setting is a kind of cluster.
@@ -81,17 +82,17 @@ func vxlan(c *cluster) {
 			fmt.Sprintf("neighbour add 10.244.%d.0 lladdr 02:00:00:00:00:0%[1]d dev flannel.1", other),
 			fmt.Sprintf("route replace 10.244.%d.0/24 via 10.244.%[1]d.0 dev flannel.1 onlink", other))
 	}
-	c.sh(c.node2, "echo 1 > /proc/sys/net/ipv4/conf/flannel.1/rp_filter")
+	netnstest.Shell(c.t, c.node2, "echo 1 > /proc/sys/net/ipv4/conf/flannel.1/rp_filter")
 }
 
 // checkSources lets node1 use only the address of its link to the LAN there, and those of its pods.
 func checkSources(c *cluster) {
-	c.sh(c.node2, "iptables -w -t raw -A PREROUTING -i eth0 -s 198.51.100.11 -j DROP")
+	netnstest.Shell(c.t, c.node2, "iptables -w -t raw -A PREROUTING -i eth0 -s 198.51.100.11 -j DROP")
 }
 
 // dropByDefault is a machine with Docker, flannel and a firewall.
 func dropByDefault(c *cluster) {
-	c.sh(c.node1, "iptables-restore -w <<END", "*filter", ":INPUT DROP", ":FORWARD DROP", "-A INPUT -i lo -j ACCEPT",
+	netnstest.Shell(c.t, c.node1, "iptables-restore -w <<END", "*filter", ":INPUT DROP", ":FORWARD DROP", "-A INPUT -i lo -j ACCEPT",
 		"-A INPUT -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT", "-A INPUT -p tcp --dport 8080 -j ACCEPT",
 		"-A FORWARD -s 10.244.0.0/16 -j ACCEPT", "-A FORWARD -d 10.244.0.0/16 -j ACCEPT", "COMMIT", "END")
 }
@@ -111,13 +112,9 @@ func refusedSooner(name string, kubeProxy map[string]string) bool {
 
 // Each probe has the same result with kube-proxy alone, with minato beside it, and with minato alone.
 func TestMinatoInThePlaceOfKubeProxy(t *testing.T) {
-	program, err := agent()
-	if err != nil {
-		t.Fatal(err)
-	}
 	var all sync.WaitGroup // they mostly wait, so more of them can run than t.Parallel would allow
 	for _, s := range settings {
-		all.Go(func() { t.Run(s.name, func(t *testing.T) { compare(newCluster(t, s), program) }) })
+		all.Go(func() { t.Run(s.name, func(t *testing.T) { compare(newCluster(t, s)) }) })
 	}
 	all.Wait()
 	t.Run(policyDrop.name+" in iptables-legacy", func(t *testing.T) {
@@ -130,11 +127,11 @@ func TestMinatoInThePlaceOfKubeProxy(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
-		compare(newCluster(t, policyDrop), program)
+		compare(newCluster(t, policyDrop))
 	})
 }
 
-func compare(c *cluster, program string) {
+func compare(c *cluster) {
 	t, probes := c.t, c.probes()
 	c.float("add")
 	c.startKubeProxy()
@@ -150,15 +147,15 @@ func compare(c *cluster, program string) {
 		}
 	}
 	c.float("del")
-	stop := c.startAgent(program)
+	agent := c.startAgent()
 	c.float("add")
 	check("minato beside kube-proxy")
 	c.removeKubeProxy()
 	check("minato alone")
 
-	stop()
-	netnstest.Run(t, c.node1, program, "--cleanup")
-	left := netnstest.Run(t, c.node1, "sh", "-ec", "nft list tables; iptables-save")
+	agent.Stop(os.Kill)
+	netnstest.Run(t, c.node1, agent.Path, "--cleanup")
+	left := netnstest.Shell(t, c.node1, "nft list tables; iptables-save")
 	if strings.Contains(strings.ToLower(left), "minato") {
 		t.Errorf("--cleanup has left:\n%s", left)
 	}
@@ -229,7 +226,7 @@ func result(s *os.File, deadline time.Time) string {
 	} else if failure != 0 {
 		return unix.Errno(failure).Error()
 	}
-	s.SetDeadline(time.Now().Add(netnstest.LongTimeout))
+	s.SetDeadline(time.Now().Add(poll.Timeout))
 	answer, err := io.ReadAll(s)
 	if err != nil {
 		return err.Error()

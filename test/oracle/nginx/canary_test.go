@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"sigs.k8s.io/yaml"
+
+	"minato/test/kit/poll"
 )
 
 // canaryQueries returns the queries of the templates in the guide, by "KIND/NAME".
@@ -103,7 +105,7 @@ func TestTheQueriesOfTheCanaryGuide(t *testing.T) {
 		{flaggerLatency, "shop", "", 50, 10000},
 	} {
 		text := render(want.template, want.namespace, want.service)
-		await(t, "this query has the expected result:\n"+text, func() bool {
+		poll.Until(t, "this query has the expected result:\n"+text, func() bool {
 			values := query(text)
 			if len(values) == 1 {
 				value := must(strconv.ParseFloat(strings.Trim(values[0], `"`), 64))

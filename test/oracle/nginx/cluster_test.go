@@ -32,6 +32,7 @@ import (
 	"minato/internal/source/nginx"
 	"minato/test/kit/filesource"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // cluster has the objects of a case.
@@ -283,6 +284,6 @@ func startMinato(t *testing.T, c installation, objects cluster) *side {
 			t.Logf("minato:\n%s%s", &text, errorLog.String())
 		}
 	})
-	await(t, "minato listens", s.proxy.Listening)
+	poll.Until(t, "minato listens", s.proxy.Listening)
 	return s
 }

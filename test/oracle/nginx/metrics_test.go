@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"minato/internal/model"
+	"minato/test/kit/poll"
 	"minato/test/kit/promises"
 )
 
@@ -36,7 +37,7 @@ func (s *side) scrape(t *testing.T) string {
 // awaitIdle waits until minato has logged and counted all requests.
 func (s *side) awaitIdle(t *testing.T) {
 	t.Helper()
-	await(t, "all requests have ended", func() bool {
+	poll.Until(t, "all requests have ended", func() bool {
 		return strings.Contains(s.scrape(t), "\nminato_ingress_active_requests 0\n")
 	})
 }
@@ -175,7 +176,7 @@ func TestOpenConnectionsAreCounted(t *testing.T) {
 	check(t, err)
 	minato.send(t, request{url: "http://app.test/"})
 	minato.send(t, request{url: "https://app.test/", http2: true})
-	await(t, "one of three connections is open", counts(1, 3))
+	poll.Until(t, "one of three connections is open", counts(1, 3))
 	silent.Close()
-	await(t, "no connection is open", counts(0, 3))
+	poll.Until(t, "no connection is open", counts(0, 3))
 }

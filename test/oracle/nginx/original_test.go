@@ -20,6 +20,7 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 var (
@@ -75,7 +76,7 @@ func (c installation) awaitReload(t *testing.T, api dynamic.Interface, s *side) 
 	if c.keys["use-proxy-protocol"] == "true" {
 		probe.proxyHeader = "PROXY UNKNOWN\r\n"
 	}
-	await(t, "ingress-nginx has loaded the case", func() bool {
+	poll.Until(t, "ingress-nginx has loaded the case", func() bool {
 		time.Sleep(100 * time.Millisecond)
 		return strings.HasSuffix(s.send(t, probe)["header Location"], mark)
 	})

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"minato/test/kit/poll"
 	"minato/test/kit/prometheus"
 	"minato/test/kit/testenv"
 )
@@ -16,7 +17,7 @@ import (
 // returns the values of a query, and none while Prometheus is not ready.
 func startPrometheus(t *testing.T, minato *side) (query func(string) []string) {
 	t.Helper()
-	testenv.SkipUnlessSelected(t, "ci") // it downloads Prometheus
+	testenv.RequireMake(t) // it downloads Prometheus
 	l, err := minato.ns.Listen(t.Context(), "tcp4", "127.0.0.1:10249")
 	check(t, err)
 	metrics := &http.Server{Handler: minato.metricsHandler()}
@@ -50,7 +51,7 @@ func TestPrometheusAnswersTheUsualQueries(t *testing.T) {
 		`%snginx_process_resident_memory_bytes > 0`,
 	} {
 		text = fmt.Sprintf(text, "nginx_ingress_controller_")
-		await(t, "there is a result for "+text, func() bool {
+		poll.Until(t, "there is a result for "+text, func() bool {
 			if len(query(text)) > 0 {
 				return true
 			}

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // request goes to the proxy on a new connection, whatever its host is.
@@ -82,7 +82,7 @@ func (s *side) send(t *testing.T, r request) outcome {
 	s.answers, s.received = r.answers, outcome{}
 	s.mu.Unlock()
 	out := s.exchange(t, r)
-	await(t, "the mirror has its copy", func() bool {
+	poll.Until(t, "the mirror has its copy", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return r.mirror == "" || s.received[r.mirror+" request"] != ""
@@ -104,7 +104,7 @@ func (s *side) exchange(t *testing.T, r request) outcome {
 		return err
 	}))
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(netnstest.LongTimeout))
+	conn.SetDeadline(time.Now().Add(poll.Timeout))
 	io.WriteString(conn, r.proxyHeader)
 	if scheme == "https" {
 		secure := tls.Client(conn, r.tlsConfig(host))

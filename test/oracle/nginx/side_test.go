@@ -23,7 +23,6 @@ import (
 	"minato/internal/model"
 	"minato/internal/proxy"
 	"minato/internal/sys/netns"
-	"minato/test/kit/netnstest"
 )
 
 var show = flag.Bool("show", false, "print all outcomes, and the findings and the log of minato")
@@ -220,14 +219,5 @@ func check(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(netnstest.LongTimeout); !done(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timeout while waiting until " + what)
-		}
 	}
 }

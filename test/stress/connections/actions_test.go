@@ -14,41 +14,41 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"minato/test/kit/agenttest"
+	"minato/test/kit/previous"
 	"minato/test/kit/testenv"
 )
 
 var (
 	seed     = flag.Uint64("seed", 0, "run only the round with this seed, to its end; 0: random rounds")
-	duration = flag.Duration("duration", time.Minute, "how long new actions are begun")
-
-	agentBinary, removeBinary = testenv.BuildOnce("minato/cmd/minato-agent", "-ldflags=-s -w")
+	duration = flag.Duration("duration", 10*time.Minute, "how long new actions are begun; a minute with -short")
 )
 
 // decksPerRound is how often a round does each kind of action, before the next round starts with a new cluster.
 const decksPerRound = 3
 
-func TestMain(m *testing.M) {
-	defer removeBinary()
-	m.Run()
-}
-
 func TestHealthyConnectionsStayAndDeadOnesEnd(t *testing.T) {
-	testenv.SkipUnlessSelected(t, "stress-connections")
+	testenv.RequireMake(t)
 	testenv.RequirePrivileges(t)
-	if _, err := agentBinary(); err != nil {
-		t.Fatal(err)
+	agenttest.Binary(t) // the build must not count as test time
+
+	var previousAgent string
+	if testing.Short() {
+		*duration = time.Minute
+	} else {
+		previousAgent = previous.Agent(t)
 	}
 
 	first, end := cmp.Or(*seed, rand.Uint64()>>12), time.Now().Add(*duration)
 	hasTime := func() bool { return *seed != 0 || time.Now().Before(end) }
 	for s := first; s == first || *seed == 0 && hasTime() && !t.Failed(); s++ {
-		t.Run(fmt.Sprint("seed ", s), func(t *testing.T) { round(t, s, hasTime) })
+		t.Run(fmt.Sprint("seed ", s), func(t *testing.T) { round(t, s, previousAgent, hasTime) })
 	}
 }
 
 // round shuffles all kinds of actions like a deck of cards, so that a short run has many kinds too.
-func round(t *testing.T, seed uint64, hasTime func() bool) {
-	w := newWorld(t, seed)
+func round(t *testing.T, seed uint64, previousAgent string, hasTime func() bool) {
+	w := newWorld(t, seed, previousAgent)
 	w.createRoutes()
 	w.pass(newNodeHold)
 	w.settle()
@@ -122,22 +122,18 @@ func (w *world) stall() {
 	n, length := w.shuffledNodes()[0], w.between(2*time.Second, 9*time.Second)
 	w.record("stall the agent of %s for %s", n.name, length)
 	w.lan.planSilence(n.number)
-	w.must(n.agent.Process.Signal(unix.SIGSTOP))
+	n.agent.Signal(unix.SIGSTOP)
 	w.pass(length)
-	w.must(n.agent.Process.Signal(unix.SIGCONT))
+	n.agent.Signal(unix.SIGCONT)
 	w.pass(newNodeHold + reaction) // until its addresses are back
 }
 
 // unpromised reports whether a route is documented not to work now, or has lost its clients.
 func (w *world) unpromised(r *route) bool {
-	s := r.service
-	switch {
-	case r.from != nil:
+	if r.from != nil {
 		return !r.from.alive()
-	case s.edge && !w.nodes[edgeNode-1].alive():
-		return true
 	}
-	return (s.edge || s.shared) && w.hasPreviousAgents()
+	return r.service.edge && !w.nodes[edgeNode-1].alive()
 }
 
 // killNode powers a node off, and boots it again. Some outages end before Kubernetes notices them.
@@ -232,9 +228,6 @@ func (w *world) replaceAgents() {
 		return
 	}
 
-	w.check()
-	w.rolledBack, w.upgraded = time.Now(), time.Time{}
-	w.pauseRoutes(w.unpromised)
 	w.replace(nodes, w.previous)
 	w.settle()
 
@@ -243,9 +236,6 @@ func (w *world) replaceAgents() {
 	w.settle()
 
 	w.replace(nodes, w.current)
-	w.check()
-	w.upgraded = time.Now()
-	w.pauseRoutes(w.unpromised)
 }
 
 // replace does the rolling update of the chart's DaemonSet, in which the old agent ends after the new one has started.
@@ -254,7 +244,7 @@ func (w *world) replace(nodes []*node, binary string) {
 		w.record("replace the agent of %s by %s", n.name, binary)
 		old := n.agent
 		n.agent = w.startAgent(n, binary)
-		old.end(unix.SIGTERM)
+		old.Stop(unix.SIGTERM)
 		w.user.Remove(old.pod)
 		w.pass(w.between(0, time.Second))
 	}

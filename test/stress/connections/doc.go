@@ -15,7 +15,6 @@
 // No limit assumes a fast machine. The test measures on the wire how long each agent was really silent, and a deadline
 // is extended only if the machine has held up an agent or the test.
 //
-// The actions follow from a seed, which every failure prints: `make stress-connections SEED=n` repeats them. If
-// MINATO_PREVIOUS names the minato-agent of an earlier release, agents are rolled back to it. Otherwise they are
-// replaced by the same binary.
+// The actions follow from a seed, which every failure prints with the command that repeats them. Agents are rolled
+// back to the last release and upgraded again. With -short, they are replaced by the same binary.
 package connections

@@ -14,7 +14,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/netns"
 	"minato/internal/sys/wake"
 	"minato/test/kit/netnstest"
 )
@@ -56,7 +55,7 @@ type move struct {
 
 // lan is a bridge, and what was seen on it.
 type lan struct {
-	netns.NS
+	netnstest.LAN
 	socket *os.File
 
 	mu       sync.Mutex
@@ -67,9 +66,9 @@ type lan struct {
 }
 
 func newLAN(t *testing.T) *lan {
-	l := &lan{NS: netnstest.NewNamespace(t, "lan"), ongoing: map[int]silence{}, silences: map[int][]silence{},
+	l := &lan{LAN: netnstest.NewLAN(t), ongoing: map[int]silence{}, silences: map[int][]silence{},
 		moves: map[netip.Addr][]move{}, replies: map[netip.Addr][]int{}}
-	shell(t, l.NS, "ip link add lan address %s type bridge; ip link set lan promisc on up", macOf(observer))
+	netnstest.Shellf(t, l.NS, "ip link set %s address %s promisc on", netnstest.Bridge, macOf(observer))
 	if err := l.Do(l.openSocket); err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +89,7 @@ func newLAN(t *testing.T) *lan {
 
 // openSocket opens a packet socket for the ARP packets and heartbeats on the bridge.
 func (l *lan) openSocket() error {
-	bridge, err := net.InterfaceByName("lan")
+	bridge, err := net.InterfaceByName(netnstest.Bridge)
 	if err != nil {
 		return err
 	}

@@ -67,12 +67,6 @@ func (w *world) fateOf(c *conn, first answer, at time.Time) fate {
 	if f.excuse == "" {
 		f.excuse = w.excuseOf(c, p, entry, at)
 	}
-
-	// The previous release lets a relayed connection hang if the other node has no pod.
-	isPlainLocal := c.from == nil && c.service.local && !c.service.direct
-	if isPlainLocal && w.metPreviousAgents(c) {
-		f.doomed = false
-	}
 	return f
 }
 
@@ -158,13 +152,6 @@ func (w *world) excuseOf(c *conn, p *pod, entry *node, at time.Time) string {
 	if w.lan.wasSilent(entry.number, s.grace(), c.opened, at) {
 		return "its entry node was silent for too long"
 	}
-	if w.metPreviousAgents(c) {
-		// Nodes learn of a move one after the other, so its gratuitous ARP is not exactly its time.
-		moves := len(w.lan.movesOf(s.vip(), c.opened.Add(-time.Second), at.Add(reaction)))
-		if moves > 1 || w.lan.wasSilent(entry.number, detection-shortestSilence, c.opened, at) {
-			return "the previous release relays only once, and not to a silent node"
-		}
-	}
 	if w.forgottenByReboot(c, entry, at) {
 		return "a rebooted node has its IP, and does not know its entry node"
 	}
@@ -172,12 +159,12 @@ func (w *world) excuseOf(c *conn, p *pod, entry *node, at time.Time) string {
 }
 
 // forgottenByReboot reports whether a node has rebooted since a connection opened, and has then taken the IP from
-// another node than the connection's entry node. After a reboot, the previous release knows no node at all.
+// another node than the connection's entry node.
 func (w *world) forgottenByReboot(c *conn, entry *node, at time.Time) bool {
 	vip := c.service.vip()
 	for _, n := range w.nodes {
 		for _, b := range n.boots {
-			knowsEntry := w.lan.announcerAt(vip, b.started) == entry.number && !w.metPreviousAgents(c)
+			knowsEntry := w.lan.announcerAt(vip, b.started) == entry.number
 			if knowsEntry || b.started.Before(c.opened.Add(-reaction)) {
 				continue
 			}
@@ -187,10 +174,6 @@ func (w *world) forgottenByReboot(c *conn, entry *node, at time.Time) bool {
 		}
 	}
 	return false
-}
-
-func (w *world) metPreviousAgents(c *conn) bool {
-	return w.hasPreviousAgents() || c.opened.Before(w.upgraded)
 }
 
 // check compares all clients with what is promised, and forgets those that are done.
@@ -205,8 +188,7 @@ func (w *world) check() {
 		return outcome != ""
 	})
 
-	// The allocator of the previous release refuses to share an IP between different pods.
-	if writes := w.takeStatusWrites(); len(writes) > 0 && !w.hasPreviousAgents() {
+	if writes := w.takeStatusWrites(); len(writes) > 0 {
 		w.t.Errorf("the leader changes the addresses of Services: %q", writes)
 	}
 	if w.t.Failed() {
@@ -297,7 +279,7 @@ func (w *world) checkUDP(c *conn, state connState) {
 	}
 
 	p := w.pods[state.answers[len(state.answers)-1].pod]
-	if p.boot.killed.IsZero() || w.hasPreviousAgents() {
+	if p.boot.killed.IsZero() {
 		return
 	}
 	f := afterDeath("its pod's node died", p.boot, p.boot.killed.Add(detection+grace))

@@ -83,7 +83,6 @@ func (w *world) announcers() (map[netip.Addr]string, error) {
 		nodes := w.lan.repliers(vip)
 		switch {
 		case len(nodes) == 0 && r.paused && r.service.edge:
-		case len(nodes) == 0 && r.paused && r.service.shared: // the previous release needs a node with pods of both
 		case len(nodes) != 1, r.service.edge && nodes[0] != edgeNode:
 			return nil, fmt.Errorf("the nodes %v answer for %s", nodes, vip)
 		default:

@@ -3,7 +3,6 @@
 package connections
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -27,6 +26,7 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 
 	"minato/internal/sys/netns"
+	"minato/test/kit/agenttest"
 	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"
 	"minato/test/kit/podapi"
@@ -37,8 +37,6 @@ const (
 	edgeNode  = 4 // has no pods, and alone announces the pool edge
 
 	agentNamespace = "minato-system"
-	agentConfig    = `{apiVersion: v1, kind: Config, current-context: c, contexts: [{name: c, context: {cluster: c}}],
- clusters: [{name: c, cluster: {server: "http://127.0.0.1:6443"}}]}`
 )
 
 // world is the cluster of one round. Only the test's goroutine uses it, except for the API.
@@ -50,7 +48,7 @@ type world struct {
 	history  []string
 	dir      string
 	current  string // the binary under test
-	previous string // that of an earlier release; may be empty
+	previous string // that of the last release; empty with -short
 
 	lan      *lan
 	client   netns.NS
@@ -61,9 +59,6 @@ type world struct {
 	services []*service
 	pods     map[string]*pod // by name; also those that have ended
 	traffic
-
-	// These say when agents of the previous release have last run. The end is zero while they do.
-	rolledBack, upgraded time.Time
 
 	apiMu        sync.Mutex
 	leases       map[string]string // their resource versions, by name
@@ -83,7 +78,7 @@ type node struct {
 // boot is the life of a node's kernel. Each time is zero until that has happened.
 type boot struct {
 	ns, podNS netns.NS
-	api       *http.Server
+	api       *fakeapi.Endpoint
 
 	started  time.Time
 	killed   time.Time
@@ -96,26 +91,14 @@ func (n *node) alive() bool { return n.killed.IsZero() }
 
 // agent is a minato-agent process, with a PID namespace of its own, as in a container.
 type agent struct {
-	*exec.Cmd
-	pod   *corev1.Pod
-	log   string // a file
-	ended chan struct{}
+	*netnstest.Process
+	pod *corev1.Pod
 }
 
-func shell(t *testing.T, ns netns.NS, format string, v ...any) {
-	t.Helper()
-	netnstest.Run(t, ns, "bash", "-ec", fmt.Sprintf(format, v...))
-}
-
-func newWorld(t *testing.T, seed uint64) *world {
+func newWorld(t *testing.T, seed uint64, previous string) *world {
 	w := &world{t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), lan: newLAN(t),
-		dir: t.TempDir(), previous: os.Getenv("MINATO_PREVIOUS"), api: fakeapi.New(), pods: map[string]*pod{},
+		dir: t.TempDir(), current: agenttest.Binary(t), previous: previous, api: fakeapi.New(), pods: map[string]*pod{},
 		leases: map[string]string{}}
-	var err error
-	w.current, err = agentBinary()
-	w.must(err)
-	w.must(os.WriteFile(filepath.Join(w.dir, "kubeconfig"), []byte(agentConfig), 0o600))
-	w.must(os.WriteFile(filepath.Join(w.dir, "key"), bytes.Repeat([]byte("k"), 32), 0o600))
 
 	w.api.Selectors = true
 	w.user = podapi.New(t, http.HandlerFunc(w.serveUser))
@@ -157,10 +140,10 @@ func (w *world) close() {
 	}
 
 	for _, a := range w.agents {
-		a.end(unix.SIGKILL)
+		a.Stop(unix.SIGKILL)
 	}
 	for _, n := range w.nodes {
-		n.api.Close()
+		n.api.Stop()
 	}
 	w.closeClients(func(*route) bool { return true })
 	for _, p := range w.pods {
@@ -184,63 +167,52 @@ func (w *world) report() {
 	}
 	slices.Sort(lines)
 
-	for _, a := range w.agents {
-		log, _ := os.ReadFile(a.log)
-		w.t.Logf("the end of the log of %s:\n%s", a.pod.Name, log[max(0, len(log)-3000):])
-	}
-	w.t.Logf("history:\n%s\nto repeat the actions: MINATO_PREVIOUS=%s make stress-connections SEED=%d",
-		strings.Join(lines, "\n"), w.previous, w.seed)
+	w.t.Logf("history:\n%s\nto repeat the actions: make test-stress SUITE=connections FLAGS='-seed=%d -short=%t'",
+		strings.Join(lines, "\n"), w.seed, testing.Short())
 }
 
 // plugIn returns a new machine on the LAN.
 func (w *world) plugIn(machine int, name string) netns.NS {
-	ns := netnstest.NewNamespace(w.t, name)
-	netnstest.AddVethPair(w.t, ns, "eth0", lanAddr(machine).String()+"/24", w.lan.NS, name, "")
-	shell(w.t, ns, "ip link set eth0 address %s", macOf(machine))
-	shell(w.t, w.lan.NS, "ip link set %s master lan", name)
+	ns := w.lan.AddNode(name, lanAddr(machine).String()+"/24")
+	netnstest.Shellf(w.t, ns, "ip link set eth0 address %s", macOf(machine))
 	return ns
 }
 
 // powerOn gives a node an empty kernel. One further namespace has the addresses of all its pods.
 func (w *world) powerOn(n *node) {
-	n.boot = &boot{started: time.Now(), ns: w.plugIn(n.number, n.name), podNS: netnstest.NewNamespace(w.t, "pods"),
-		api: &http.Server{Handler: http.HandlerFunc(w.serveAgent)}}
+	n.boot = &boot{started: time.Now(), ns: w.plugIn(n.number, n.name), podNS: netnstest.NewNamespace(w.t, "pods")}
 	n.boots = append(n.boots, n.boot)
 
 	pods := fmt.Sprint("10.244.", n.number)
 	netnstest.AddVethPair(w.t, n.ns, "pods", pods+".1/30", n.podNS, "eth0", pods+".2/30")
-	shell(w.t, n.podNS, "ip route add default via %s.1; ip route add local %[1]s.128/25 dev lo", pods)
+	netnstest.Shellf(w.t, n.podNS, "ip route add default via %s.1; ip route add local %[1]s.128/25 dev lo", pods)
 
-	script := fmt.Sprintf(`sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.{all,eth0}.send_redirects=0
-		ip route add default dev eth0; ip route add %s.0/24 via %[1]s.2`, pods)
+	script := fmt.Sprintf("ip route add default dev eth0; ip route add %s.0/24 via %[1]s.2", pods)
 	for other := 1; other <= nodeCount; other++ {
 		if other != n.number {
 			script += fmt.Sprintf("; ip route add 10.244.%d.0/24 via %s", other, lanAddr(other))
 		}
 	}
-	shell(w.t, n.ns, "%s", script)
+	netnstest.Shell(w.t, n.ns, script)
 
-	listener, err := n.ns.Listen(w.t.Context(), "tcp", "127.0.0.1:6443")
-	w.must(err)
-	server := n.api
-	w.running.Go(func() { _ = server.Serve(listener) })
+	n.api = fakeapi.Serve(w.t, n.ns, "127.0.0.1:6443", http.HandlerFunc(w.serveAgent))
 }
 
 // powerOff unplugs a node first, so that it cannot say goodbye to anybody.
 func (w *world) powerOff(n *node) {
 	w.lan.planSilence(n.number)
 	n.killed = time.Now()
-	shell(w.t, w.lan.NS, "ip link set %s nomaster", n.name)
+	w.lan.Unplug(n.name)
 
-	n.agent.end(unix.SIGKILL)
+	n.agent.Stop(unix.SIGKILL)
 	w.user.Remove(n.agent.pod)
-	n.api.Close()
+	n.api.Stop()
 	for _, p := range w.pods {
 		if p.boot == n.boot {
 			p.stop()
 		}
 	}
-	shell(w.t, w.lan.NS, "ip link delete %s", n.name)
+	netnstest.Shellf(w.t, w.lan.NS, "ip link delete %s", n.name)
 }
 
 // publishNode writes a Node, and the endpoints of the agents' Service.
@@ -278,24 +250,15 @@ func (w *world) startAgent(n *node, binary string) *agent {
 	name := fmt.Sprintf("agent-%d-on-%s", len(w.agents), n.name)
 	state := filepath.Join(w.dir, n.name)
 	w.must(os.MkdirAll(state, 0o700))
-	log, err := os.Create(filepath.Join(w.dir, name+".log"))
-	w.must(err)
-	defer log.Close()
 
-	a := &agent{pod: podapi.Pod("agent", agentNamespace, name, n.name), log: log.Name(), ended: make(chan struct{})}
-	a.Cmd = exec.Command(binary, "--node-name", n.name, "--state-dir", state, "--agent-namespace", agentNamespace,
-		"--kubeconfig", filepath.Join(w.dir, "kubeconfig"), "--heartbeat-key-file", filepath.Join(w.dir, "key"),
+	cmd := exec.Command(binary, "--node-name", n.name, "--state-dir", state, "--agent-namespace", agentNamespace,
+		"--kubeconfig", n.api.Kubeconfig, "--heartbeat-key-file", agenttest.HeartbeatKey(w.t),
 		"--components=proxy,loadbalancer", "--cluster-cidr=10.244.0.0/16", "--service-cidr=10.96.0.0/12")
-	a.Stdout, a.Stderr = log, log
-	a.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID, Pdeathsig: unix.SIGKILL}
-	w.must(netnstest.Start(n.ns, a.Cmd))
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID, Pdeathsig: unix.SIGKILL}
+	a := &agent{netnstest.StartProcess(w.t, n.ns, cmd), podapi.Pod("agent", agentNamespace, name, n.name)}
 	w.agents = append(w.agents, a)
-	w.running.Go(func() {
-		_ = a.Wait()
-		close(a.ended)
-	})
 
-	container := podapi.Container(a.Process.Pid, binary)
+	container := podapi.Container(cmd.Process.Pid, binary)
 	w.user.Add(a.pod, container)
 	w.await(name+" has started", func() error {
 		var out strings.Builder
@@ -306,14 +269,6 @@ func (w *world) startAgent(n *node, binary string) *agent {
 	})
 	return a
 }
-
-func (a *agent) end(signal unix.Signal) {
-	_ = a.Process.Signal(signal) // it may have ended already
-	<-a.ended
-}
-
-// hasPreviousAgents reports whether an agent of the previous release may run now.
-func (w *world) hasPreviousAgents() bool { return !w.rolledBack.IsZero() && w.upgraded.IsZero() }
 
 func (w *world) serveUser(out http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/version" {

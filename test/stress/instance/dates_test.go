@@ -14,11 +14,14 @@ import (
 	"testing"
 	"time"
 
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
 // TestCertificatesOfOtherDates shifts the dates of certificates, which for them is the same as a wrong clock.
 func TestCertificatesOfOtherDates(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	const day, year = 24 * time.Hour, 365 * 24 * time.Hour
 	w := world.Start(t, world.Config{Images: []string{"nginx"}, Up: []string{"--nodes", "1"}})
@@ -41,15 +44,15 @@ func TestCertificatesOfOtherDates(t *testing.T) {
 		w.Kubectl(t, "--kubeconfig", old+".config", "config", "set-credentials", strings.TrimSpace(user), "--embed-certs",
 			"--client-certificate", old, "--client-key", old)
 		const want = "copy the cluster's kubeconfig again"
-		if out := w.OnLAN("kubectl", "get", "nodes").Output() + w.Verb("status").Output(); strings.Contains(out, want) {
+		if out := w.OnLAN("kubectl", "get", "nodes").Output() + w.Verb("status", "-v").Output(); strings.Contains(out, want) {
 			t.Errorf("a warning before the copy was used:\n%s", out)
 		}
 		if r := w.OnLAN("kubectl", "--kubeconfig", old+".config", "get", "nodes"); r.Err != nil ||
 			!strings.Contains(r.Stderr, want) {
 			t.Fatalf("kubectl: %v, want %q in\n%s", r.Err, want, r.Output())
 		}
-		world.Eventually(t, 20*time.Second, func() error {
-			r := w.Verb("status")
+		poll.OKWithin(t, 20*time.Second, func() error {
+			r := w.Verb("status", "-v")
 			if !strings.Contains(r.Stdout, want) {
 				return fmt.Errorf("status lacks the warning:\n%s", r.Output())
 			}

@@ -19,6 +19,8 @@ import (
 	"testing"
 	"time"
 
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -37,6 +39,7 @@ const (
 )
 
 func TestOneClientCannotStopTheOthers(t *testing.T) {
+	testenv.SkipIfShort(t)
 	w := world.Start(t, world.Config{IPv4: "its backend has only IPv4"})
 	w.Internet.Serve(t, "203.0.113.170:8000", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if fmt.Fprint(w, "hello"); r.URL.Path == "/" {
@@ -69,7 +72,7 @@ func TestOneClientCannotStopTheOthers(t *testing.T) {
 		}
 		return nil
 	}
-	world.Eventually(t, time.Minute, others)
+	poll.OK(t, others)
 
 	ctx, cancel := context.WithTimeout(t.Context(), *floodTime)
 	var flooding sync.WaitGroup
@@ -105,13 +108,13 @@ func restartWithLimits(t *testing.T, w *world.World) {
 	}
 	t.Cleanup(func() {
 		w.Verb("down")
-		world.Eventually(t, time.Minute, func() error { return os.Remove(group) })
+		poll.OK(t, func() error { return os.Remove(group) })
 	})
 	// In the foreground, systemd does not give it another cgroup.
 	w.Must(t, "sh", "-ec", fmt.Sprintf("minato down; mkdir %s; echo %d >%[1]s/%[3]s; echo $$ >%[1]s/cgroup.procs; "+
 		"ulimit -n %[4]d; setsid minato up --kubeconfig %s >>%s/minato.log 2>&1 </dev/null &", group, floodMemory, limit,
 		*floodFiles, w.UserKubeconfig(), w.StateDir))
-	world.Eventually(t, 2*time.Minute, func() error { return w.Verb("status").Err })
+	poll.OKWithin(t, 2*time.Minute, func() error { return w.Verb("status").Err })
 }
 
 // flood keeps 120 of something open: idle connections, event streams, uploads, or responses that it does not take.

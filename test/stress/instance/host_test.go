@@ -16,10 +16,11 @@ import (
 	"minato/internal/cluster/nodes"
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
-var changes = flag.Int("changes", 10, "how often the host is changed, in each mode")
+var changes = flag.Int("changes", 100, "how often the host is changed, in each mode")
 
 // repairTime is how long minato may take to repair a change of the host, or to name it.
 const repairTime = 15 * time.Second
@@ -27,6 +28,7 @@ const repairTime = 15 * time.Second
 // TestTheHostChangesAtRandom does to the host what VPNs, firewalls and routers do. A twin of the host, without minato,
 // gets the same changes. It shows what the host must look like after `delete`.
 func TestTheHostChangesAtRandom(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Logf("-seed %d", *seed)
 	for i, mode := range []string{virtualNodes, hostNode} {
 		t.Run(mode, func(t *testing.T) {
@@ -140,7 +142,7 @@ func (l *laptop) judge(t *testing.T) (took time.Duration, flows bool) {
 	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
 		took = time.Since(began)
 		broken := l.traffic.try(t.Context())
-		status := l.w.Verb("status")
+		status := l.w.Verb("status", "-v")
 		switch {
 		case broken == nil && status.Code() == 0:
 			return took, true

@@ -16,6 +16,7 @@ import (
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/world"
 )
 
@@ -41,7 +42,7 @@ func startTraffic(t *testing.T, w *world.World, mode string) *traffic {
 	w.Kubectl(t, "expose", "pod", "web", "--type=LoadBalancer")
 	w.Kubectl(t, "wait", "pod/web", "--for=condition=Ready", "--timeout=50s")
 	var balancer string
-	world.Eventually(t, time.Minute, func() error {
+	poll.OK(t, func() error {
 		balancer = w.Kubectl(t, "get", "service", "web", "-o", "jsonpath={.status.loadBalancer.ingress[0].ip}")
 		if balancer == "" {
 			return errors.New("the load balancer has no address")

@@ -15,11 +15,12 @@ import (
 	"time"
 
 	"minato/test/kit/load"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
 var (
-	kills = flag.Int("kills", 1, "how often each program is killed")
+	kills = flag.Int("kills", 20, "how often each program is killed")
 	seed  = flag.Uint64("seed", uint64(time.Now().UnixNano()), "of the moments of the kills")
 )
 
@@ -51,6 +52,7 @@ spec: {type: NodePort, selector: {app: %[1]s}, ports: [{port: 80, nodePort: %[2]
 // TestKillsUnderLoad kills minato, and then containerd, at random moments of a rollout. Connections go on to a
 // Deployment that is left alone and to the one that is rolled.
 func TestKillsUnderLoad(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Logf("-seed %d", *seed)
 	random := rand.New(rand.NewPCG(*seed, 0))
 	w := world.Start(t, world.Config{Images: []string{"nginx", "thr3a/debugger"}})

@@ -14,12 +14,14 @@ import (
 	"testing"
 	"time"
 
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
 var (
-	starts = flag.Int("starts", 2, "how often an instance is stopped and started")
-	many   = flag.Int("pods", 15, "how many pods come and go")
+	starts = flag.Int("starts", 50, "how often an instance is stopped and started")
+	many   = flag.Int("pods", 150, "how many pods come and go")
 )
 
 // slack is how many descriptors more a process may hold: connections that are kept for a while.
@@ -114,10 +116,11 @@ func (now inventory) more(before inventory) error {
 
 // TestPodsComeAndGo starts many pods and deletes them, and compares what the instance holds before and after.
 func TestPodsComeAndGo(t *testing.T) {
+	testenv.SkipIfShort(t)
 	w := world.Start(t, world.Config{Images: []string{"nginx"}})
 	scale := func(replicas int) {
 		w.Kubectl(t, "scale", "deployment", "many", fmt.Sprint("--replicas=", replicas))
-		world.Eventually(t, 10*time.Minute, func() error {
+		poll.OKWithin(t, 10*time.Minute, func() error {
 			got := w.Kubectl(t, "get", "deployment", "many", "-o", "jsonpath={.status.readyReplicas}/{.status.replicas}")
 			if want := fmt.Sprintf("%d/%d", replicas, replicas); got != want &&
 				!(replicas == 0 && strings.Trim(got, "0/") == "") {
@@ -125,7 +128,7 @@ func TestPodsComeAndGo(t *testing.T) {
 			}
 			return nil
 		})
-		world.Eventually(t, 5*time.Minute, func() error {
+		poll.OKWithin(t, 5*time.Minute, func() error {
 			if running := len(w.Sandboxes(t)); running != replicas {
 				return fmt.Errorf("%d pods run, want %d", running, replicas)
 			}
@@ -142,13 +145,14 @@ func TestPodsComeAndGo(t *testing.T) {
 	began = time.Now()
 	scale(0)
 	t.Logf("gone after %v", time.Since(began).Round(100*time.Millisecond))
-	world.Eventually(t, collected, func() error { return count(t, w).more(before) })
+	poll.OKWithin(t, collected, func() error { return count(t, w).more(before) })
 	t.Logf("before %v", before)
 	t.Logf("after  %v", count(t, w))
 }
 
 // TestUpAndDownAgainAndAgain stops and starts an instance with pods, and compares what it holds each time.
 func TestUpAndDownAgainAndAgain(t *testing.T) {
+	testenv.SkipIfShort(t)
 	w := world.Start(t, world.Config{Images: []string{"nginx"}})
 	w.Kubectl(t, "create", "deployment", "web", "--image=nginx", "--replicas=3")
 	var up, down inventory

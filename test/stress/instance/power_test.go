@@ -21,10 +21,12 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
-var cuts = flag.Int("cuts", 2, "how often the power is cut")
+var cuts = flag.Int("cuts", 100, "how often the power is cut")
 
 // moment is what the machine does when the power is cut.
 type moment struct {
@@ -62,6 +64,7 @@ type powerTest struct {
 // TestPowerCuts cuts the power at random moments. After each cut, the instance starts, has everything that it has
 // acknowledged, and runs all pods. The program of a pod answers only if the files of its image are whole.
 func TestPowerCuts(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Logf("-seed %d", *seed)
 	random := rand.New(rand.NewPCG(*seed, 0))
 	p := &powerTest{Machine: world.NewMachine(t), t: t, registry: newRegistry(t), program: podProgram(t),
@@ -121,7 +124,7 @@ func (p *powerTest) restart() time.Duration {
 	}
 	count := len(p.pods)
 	if len(p.images) > 0 {
-		world.Eventually(t, time.Minute, func() error { // the default ServiceAccount comes a moment after the start
+		poll.OK(t, func() error { // the default ServiceAccount comes a moment after the start
 			return p.createPod(t.Context(), p.name("pod"), p.images[len(p.images)-1], v1.PullNever)
 		})
 	}
@@ -129,7 +132,7 @@ func (p *powerTest) restart() time.Duration {
 		t.Fatal("no image can be loaded")
 	}
 	for _, pod := range p.pods {
-		world.Eventually(t, time.Minute, func() error { return p.answers(t.Context(), pod) })
+		poll.OK(t, func() error { return p.answers(t.Context(), pod) })
 	}
 	for ; len(p.pods) > 3; p.pods = p.pods[1:] {
 		err := p.api.CoreV1().Pods("default").Delete(t.Context(), p.pods[0], *metav1.NewDeleteOptions(0))

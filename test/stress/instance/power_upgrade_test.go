@@ -4,21 +4,17 @@ package instance
 
 import (
 	"math/rand/v2"
-	"os"
 	"sync"
 	"testing"
 	"time"
 
+	"minato/test/kit/previous"
 	"minato/test/kit/world"
 )
 
-// `make test-upgrade` builds the previous release and sets MINATO_PREVIOUS. Each start of that release makes the next
-// one of this release a first start again.
+// Each start of the previous release makes the next one of this release a first start again.
 func TestPowerCutsInTheFirstStartAfterThePreviousRelease(t *testing.T) {
-	previous := os.Getenv("MINATO_PREVIOUS")
-	if previous == "" {
-		t.Skip("needs MINATO_PREVIOUS, the program of the previous release")
-	}
+	earlier := previous.Minato(t)
 	t.Logf("-seed %d", *seed)
 	random := rand.New(rand.NewPCG(*seed, 0))
 	p := &powerTest{Machine: world.NewMachine(t), t: t, objects: map[string]string{}}
@@ -36,10 +32,10 @@ func TestPowerCutsInTheFirstStartAfterThePreviousRelease(t *testing.T) {
 		p.Kill(t) // so the other release gets a log that it has to replay
 		return took
 	}
-	use(previous)
+	use(earlier)
 	took := use(current)
 	for cut := range *cuts {
-		use(previous)
+		use(earlier)
 		p.Must(t, "sync", "--file-system", p.StateDir) // the first releases leave some files to the kernel
 		p.Minato = current
 		var starting sync.WaitGroup

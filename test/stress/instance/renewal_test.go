@@ -15,6 +15,8 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"minato/test/kit/poll"
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
@@ -26,6 +28,7 @@ var (
 // TestRenewalsUnderLoad uses every connection that has a certificate: kubectl to the API, the API to the kubelets, and
 // the kubelets and the Service layer to the API.
 func TestRenewalsUnderLoad(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Images: []string{"nginx"},
 		Up: []string{"--nodes", "2", "--certificate-lifetime", lifetime.String()}})
@@ -34,7 +37,7 @@ func TestRenewalsUnderLoad(t *testing.T) {
 	w.Kubectl(t, "expose", "deployment", "web", "--type=LoadBalancer", "--port=80")
 	w.Kubectl(t, "expose", "deployment", "web", "--type=LoadBalancer", "--port=1000", "--target-port=80", "--name=moving")
 	steady, moving := loadBalancer(t, w, "web"), loadBalancer(t, w, "moving")
-	world.Eventually(t, 30*time.Second, func() error { return get(w, steady, 80) })
+	poll.OKWithin(t, 30*time.Second, func() error { return get(w, steady, 80) })
 
 	kubectl := func(args ...string) error { return failure(w.OnLAN(append([]string{"kubectl"}, args...)...)) }
 	logs := "/api/v1/namespaces/default/pods/" +
@@ -67,7 +70,7 @@ func TestRenewalsUnderLoad(t *testing.T) {
 	stop := repeat(t, loads)
 	defer stop()
 	began, seen := time.Now(), map[string]bool{}
-	world.Eventually(t, time.Duration(*renewals+1)**lifetime, func() error {
+	poll.OKWithin(t, time.Duration(*renewals+1)**lifetime, func() error {
 		config, err := clientcmd.LoadFromFile(w.UserKubeconfig())
 		if err != nil {
 			t.Fatal(err)
@@ -82,7 +85,7 @@ func TestRenewalsUnderLoad(t *testing.T) {
 	stop()
 	w.Kubectl(t, "scale", "deployment/web", "--replicas=2") // needs the scheduler's and a kubelet's certificate
 	w.Kubectl(t, "rollout", "status", "deployment/web", "--timeout=50s")
-	if r := w.Verb("status"); r.Err != nil || strings.Contains(r.Output(), "certificate") {
+	if r := w.Verb("status", "-v"); r.Err != nil || strings.Contains(r.Output(), "certificate") {
 		t.Errorf("status: %v\n%s", r.Err, r.Output())
 	}
 }
@@ -136,7 +139,7 @@ func getFromAPI(w *world.World, path string) error {
 
 func loadBalancer(t *testing.T, w *world.World, service string) (addr string) {
 	t.Helper()
-	world.Eventually(t, 30*time.Second, func() error {
+	poll.OKWithin(t, 30*time.Second, func() error {
 		if addr = w.Kubectl(t, "get", "service", service, "-o", "jsonpath={.status.loadBalancer.ingress[0].ip}"); addr == "" {
 			return fmt.Errorf("%s has no address", service)
 		}

@@ -10,10 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"minato/test/kit/testenv"
 	"minato/test/kit/world"
 )
 
-var suspends = flag.Int("suspends", 1, "how often the instance is suspended")
+var suspends = flag.Int("suspends", 50, "how often the instance is suspended")
 
 const (
 	suspended = 14 * time.Second // longer than the node controller waits for a sign of life
@@ -45,6 +46,7 @@ spec: {type: NodePort, selector: {app: %[1]s}, ports: [{port: 80, nodePort: %[3]
 // TestPodsAreReadySoonAfterASuspend stops minato as a machine that sleeps does, although only minato: its clocks go on,
 // so that all nodes look dead afterwards.
 func TestPodsAreReadySoonAfterASuspend(t *testing.T) {
+	testenv.SkipIfShort(t)
 	w := world.Start(t, world.Config{Images: []string{"nginx"}})
 	apply(t, w, fmt.Sprintf(sleepers, "mounted", true, 32410)+fmt.Sprintf(sleepers, "bare", false, 32411))
 	for _, name := range []string{"mounted", "bare"} {

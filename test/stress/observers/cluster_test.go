@@ -8,19 +8,14 @@
 package observers_test
 
 import (
-	"context"
 	"encoding/json"
 	"flag"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -40,23 +35,18 @@ import (
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter/deadnodes"
 	"minato/internal/sys/netns"
+	"minato/test/kit/agenttest"
 	"minato/test/kit/apiservertest"
+	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"
 	"minato/test/kit/testenv"
 )
 
 var (
-	idleTime     = flag.Duration("idle", 0, "how long to measure the CPU time of idle agents")
-	minNodes     = flag.Int("nodes", model.MaxHeartbeatNodes+1, "add Nodes without agents up to this number")
-	earlierAgent = flag.String("earlier", "", "an agent without observers; default: this one, without a key")
+	agents   = flag.Int("agents", 120, "how many agents TestFailures runs")
+	idleTime = flag.Duration("idle", 0, "how long to measure the CPU time of idle agents")
+	minNodes = flag.Int("nodes", model.MaxHeartbeatNodes+1, "add Nodes without agents up to this number")
 )
-
-var binary, removeBinary = testenv.BuildOnce("minato/cmd/minato-agent", "-ldflags=-s -w")
-
-func TestMain(m *testing.M) {
-	defer removeBinary()
-	m.Run()
-}
 
 const (
 	namespace = "minato-system"
@@ -71,17 +61,16 @@ func vip(i int) string { return fmt.Sprint("172.30.2.", i+1) }
 type node struct {
 	name, addr, dir string
 	ns              netns.NS
-	agent           *exec.Cmd
+	agent           *netnstest.Process
 }
 
 type cluster struct {
-	t       *testing.T
-	lan     netns.NS
-	client  kubernetes.Interface
-	proxy   http.Handler // forwards to the API server
-	stopAPI func()
-	dir     string
-	nodes   []*node
+	t      *testing.T
+	lan    netnstest.LAN
+	client kubernetes.Interface
+	proxy  http.Handler // forwards to the API server
+	api    *fakeapi.Endpoint
+	nodes  []*node
 	// commonArgs are the flags that all processes need beside a controller.
 	commonArgs []string
 
@@ -108,10 +97,12 @@ const (
 
 // newCluster starts the API and the agents, in a cluster of numNodes Nodes.
 func newCluster(t *testing.T, kind installation, numAgents, numNodes int) *cluster {
-	c := &cluster{t: t, lan: netnstest.NewNamespace(t, "lan"), dir: t.TempDir(), everListed: map[string]bool{}}
-	netnstest.Run(t, c.lan, "ip", "link", "add", "lan", "address", "02:00:00:00:00:00", "up", "type", "bridge")
-	netnstest.Run(t, c.lan, "ip", "address", "add", lanAddr+"/16", "dev", "lan")
-	netnstest.ServeTCP(t, c.lan, "backend", lanAddr+":8080")
+	testenv.SkipIfShort(t)
+	testenv.RequireMake(t)
+
+	c := &cluster{t: t, lan: netnstest.NewLAN(t), everListed: map[string]bool{}}
+	netnstest.Shellf(t, c.lan.NS, "ip address add %s/16 dev %s", lanAddr, netnstest.Bridge)
+	netnstest.ServeTCP(t, c.lan.NS, "backend", lanAddr+":8080")
 	c.startAPIServer()
 
 	for i := range numAgents {
@@ -126,7 +117,6 @@ func newCluster(t *testing.T, kind installation, numAgents, numNodes int) *clust
 		c.startController()
 	}
 
-	c.must(os.WriteFile(filepath.Join(c.dir, "key"), []byte(strings.Repeat("k", 32)), 0o600))
 	for _, n := range c.nodes {
 		c.startAgent(n)
 	}
@@ -148,10 +138,6 @@ func (c *cluster) startAPIServer() {
 		FlushInterval: -1, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, 0)}
 	c.serveAPI()
 
-	kubeconfig := fmt.Sprintf("apiVersion: v1\nkind: Config\nclusters: [{name: c, cluster: {server: \"http://%s\"}}]\n"+
-		"contexts: [{name: c, context: {cluster: c}}]\ncurrent-context: c\n", apiAddr)
-	c.must(os.WriteFile(filepath.Join(c.dir, "kubeconfig"), []byte(kubeconfig), 0o600))
-
 	_, err = c.client.CoreV1().Namespaces().Create(c.t.Context(),
 		&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}}, metav1.CreateOptions{})
 	if !apierrors.IsAlreadyExists(err) {
@@ -166,15 +152,7 @@ func (c *cluster) startAPIServer() {
 	})
 }
 
-func (c *cluster) serveAPI() {
-	listener, err := c.lan.Listen(context.Background(), "tcp", apiAddr)
-	c.must(err)
-
-	server := &http.Server{Handler: c.proxy}
-	go server.Serve(listener) // returns when the server is closed
-	c.stopAPI = func() { server.Close() }
-	c.t.Cleanup(c.stopAPI)
-}
+func (c *cluster) serveAPI() { c.api = fakeapi.Serve(c.t, c.lan.NS, apiAddr, c.proxy) }
 
 // recordLease records the nodes that the Lease lists, by a verdict or by the word of one agent.
 func (c *cluster) recordLease(lease *coordinationv1.Lease) {
@@ -207,22 +185,13 @@ func nodeName(i int) string { return fmt.Sprint("node", i) }
 
 func (c *cluster) addMachine(i int) {
 	n := &node{name: nodeName(i), addr: fmt.Sprint("172.30.1.", i+1), dir: c.t.TempDir()}
-	n.ns = netnstest.NewNamespace(c.t, n.name)
+	n.ns = c.lan.AddNode(n.name, n.addr+"/16")
 	c.nodes = append(c.nodes, n)
 
-	netnstest.AddVethPair(c.t, n.ns, "eth0", n.addr+"/16", c.lan, n.name, "")
-	netnstest.Run(c.t, n.ns, "ip", "link", "set", "eth0", "address", net.HardwareAddr{2, 0, 0, 0, 1, byte(i)}.String())
-	netnstest.Run(c.t, n.ns, "ip", "route", "add", "10.96.0.0/12", "dev", "eth0")
-	netnstest.Run(c.t, n.ns, "sysctl", "-qw", "net.ipv4.ip_forward=1", "net.ipv4.conf.all.send_redirects=0",
-		"net.ipv4.conf.eth0.send_redirects=0")
+	mac := net.HardwareAddr{2, 0, 0, 0, 1, byte(i)}
+	netnstest.Shellf(c.t, n.ns, "ip link set eth0 address %s; ip route add 10.96.0.0/12 dev eth0", mac)
 	netnstest.ServeTCP(c.t, n.ns, n.name, n.addr+":8080")
-	c.plug(n)
 }
-
-func (c *cluster) plug(n *node) {
-	netnstest.Run(c.t, c.lan, "ip", "link", "set", n.name, "master", "lan")
-}
-func (c *cluster) unplug(n *node) { netnstest.Run(c.t, c.lan, "ip", "link", "set", n.name, "nomaster") }
 
 // createNode creates a Ready Node. One without a machine gets an address to which there is no route.
 func (c *cluster) createNode(i int) {
@@ -231,13 +200,9 @@ func (c *cluster) createNode(i int) {
 		addr = c.nodes[i].addr
 	}
 
-	_, err := c.client.CoreV1().Nodes().Create(c.t.Context(), &corev1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: nodeName(i),
-			Labels: map[string]string{corev1.LabelTopologyZone: fmt.Sprint("zone", i%3)}},
-		Status: corev1.NodeStatus{
-			Addresses:  []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: addr}},
-			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}},
-	}, metav1.CreateOptions{})
+	node := fakeapi.ReadyNode(nodeName(i), addr)
+	node.Labels = map[string]string{corev1.LabelTopologyZone: fmt.Sprint("zone", i%3)}
+	_, err := c.client.CoreV1().Nodes().Create(c.t.Context(), node, metav1.CreateOptions{})
 	c.must(err)
 }
 
@@ -276,48 +241,19 @@ func (c *cluster) createLoadBalancers() {
 }
 
 func (c *cluster) startAgent(n *node) {
-	path, err := binary()
-	c.must(err)
-	c.startProcess(n, path, "--heartbeat-key-file", filepath.Join(c.dir, "key"))
-}
-
-func (c *cluster) startEarlierAgent(n *node) {
-	if *earlierAgent != "" {
-		c.startProcess(n, *earlierAgent, "--heartbeat-key-file", filepath.Join(c.dir, "key"))
-		return
-	}
-
-	path, err := binary()
-	c.must(err)
-	c.startProcess(n, path)
+	c.startProcess(n, "--heartbeat-key-file", agenttest.HeartbeatKey(c.t))
 }
 
 // startProcess starts an agent. If one is running on the node, the new one takes over from it.
-func (c *cluster) startProcess(n *node, path string, args ...string) {
-	log, err := os.CreateTemp(c.dir, n.name+"-*.log")
-	c.must(err)
-
+func (c *cluster) startProcess(n *node, args ...string) {
 	args = append(args, c.commonArgs...)
-	cmd := exec.Command(path, append(args, "--kubeconfig", filepath.Join(c.dir, "kubeconfig"), "--node-name", n.name,
+	n.agent = agenttest.Start(c.t, n.ns, append(args, "--kubeconfig", c.api.Kubeconfig, "--node-name", n.name,
 		"--service-cidr", "10.96.0.0/12", "--components", "proxy,loadbalancer", "--state-dir", n.dir,
 		"--agent-namespace", namespace)...)
-	cmd.Stdout, cmd.Stderr = log, log
-	c.must(netnstest.Start(n.ns, cmd))
-	n.agent = cmd
-
-	c.t.Cleanup(func() {
-		defer log.Close()
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-		if c.t.Failed() {
-			text, _ := io.ReadAll(io.NewSectionReader(log, 0, 16<<10))
-			c.t.Logf("%s:\n%s", n.name, text)
-		}
-	})
 }
 
 func (c *cluster) signal(s unix.Signal, nodes ...*node) {
 	for _, n := range nodes {
-		c.must(n.agent.Process.Signal(s))
+		n.agent.Signal(s)
 	}
 }

@@ -26,9 +26,7 @@ func (c *cluster) startController() {
 	}
 
 	c.commonArgs = []string{"--controller-dir", c.t.TempDir()}
-	path, err := binary()
-	c.must(err)
-	c.startProcess(&node{name: nodeName(0), ns: c.lan, dir: c.t.TempDir()}, path, "--workload=controller")
+	c.startProcess(&node{name: nodeName(0), ns: c.lan.NS, dir: c.t.TempDir()}, "--workload=controller")
 }
 
 // wantNodeList fails unless the controller has published the Nodes.

@@ -9,7 +9,6 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -22,7 +21,6 @@ import (
 	"minato/internal/model"
 	"minato/test/kit/apiservertest"
 	"minato/test/kit/netnstest"
-	"minato/test/kit/testenv"
 )
 
 // calmPeriod is longer than recorders wait after their start, or after a mass failure.
@@ -51,7 +49,7 @@ func (c *cluster) killAndRestore(step string, owners map[string]*node, victims .
 	var vips []string
 	for addr, owner := range owners {
 		if slices.Contains(victims, owner) {
-			netnstest.MustEcho(c.t, c.lan, "tcp", addr+":80")
+			netnstest.MustEcho(c.t, c.lan.NS, "tcp", addr+":80")
 			vips = append(vips, addr)
 		}
 	}
@@ -60,7 +58,7 @@ func (c *cluster) killAndRestore(step string, owners map[string]*node, victims .
 	start := time.Now()
 	c.signal(unix.SIGSTOP, victims...)
 	for _, n := range victims {
-		c.unplug(n)
+		c.lan.Unplug(n.name)
 	}
 	c.signal(unix.SIGKILL, victims...)
 
@@ -68,13 +66,13 @@ func (c *cluster) killAndRestore(step string, owners map[string]*node, victims .
 	measuring.Go(func() {
 		c.t.Logf("%s: a ClusterIP avoids the pods after %s", step, c.timeUntilServed(start, survivor.ns, clusterIP))
 	})
-	c.t.Logf("%s: %d VIPs are served after %s", step, len(vips), c.timeUntilServed(start, c.lan, vips...))
+	c.t.Logf("%s: %d VIPs are served after %s", step, len(vips), c.timeUntilServed(start, c.lan.NS, vips...))
 	measuring.Wait()
 	c.awaitListed(victims...)
 	c.awaitOneAnnouncer()
 
 	for _, n := range victims {
-		c.plug(n)
+		c.lan.Plug(n.name)
 		c.startAgent(n)
 	}
 	c.awaitListed()
@@ -104,11 +102,7 @@ func (c *cluster) logIdleCPU() {
 }
 
 func TestFailures(t *testing.T) {
-	numAgents, err := strconv.Atoi(testenv.RequireEnv(t, "MINATO_OBSERVERS", "test-observers"))
-	if err != nil {
-		t.Fatal(err)
-	}
-
+	numAgents := *agents
 	numNodes := max(numAgents, *minNodes)
 	c := newCluster(t, chart, numAgents, numNodes)
 	c.reportStatuses(numNodes)
@@ -166,7 +160,7 @@ func TestFailures(t *testing.T) {
 	time.Sleep(calmPeriod)
 	c.wantOnlyAccused("two agents in five hang")
 
-	c.stopAPI()
+	c.api.Stop()
 	restore = c.dropHeartbeats(announcers[0], "output", "")
 	time.Sleep(5 * time.Second)
 	c.awaitOwners(owners) // no verdict can be published, so the unheard node keeps its VIPs
@@ -179,7 +173,6 @@ func TestFailures(t *testing.T) {
 }
 
 func TestGrowingShrinkingAndRollingBack(t *testing.T) {
-	testenv.RequireEnv(t, "MINATO_OBSERVERS", "test-observers")
 	for _, kind := range []installation{chart, plainManifests} {
 		t.Run(string(kind), func(t *testing.T) { growShrinkAndRollBack(t, kind) })
 	}
@@ -209,15 +202,15 @@ func growShrinkAndRollBack(t *testing.T, kind installation) {
 	c.killAndRestore("one node dies among 101", owners, announcers[0])
 
 	for _, n := range announcers[:4] {
-		c.startEarlierAgent(n)
+		c.startProcess(n) // without a key, it sends no heartbeats
 	}
 	time.Sleep(calmPeriod)
 	c.awaitOwners(owners)
 	c.wantOnlyAccused("four agents are rolled back")
 
-	c.unplug(announcers[5])
+	c.lan.Unplug(announcers[5].name)
 	time.Sleep(5 * time.Second)
-	c.plug(announcers[5])
+	c.lan.Plug(announcers[5].name)
 	c.awaitOwners(owners)
 	c.wantOnlyAccused("a node is cut off beside earlier agents")
 
@@ -237,7 +230,6 @@ func growShrinkAndRollBack(t *testing.T, kind installation) {
 
 // Without a verdict, a connection to a dead node is reset only when its Node is deleted.
 func TestAVerdictLetsConnectionsToADeadNodeBeReset(t *testing.T) {
-	testenv.RequireEnv(t, "MINATO_OBSERVERS", "test-observers")
 	c := newCluster(t, chart, 12, model.MaxHeartbeatNodes+1)
 	client, victim := c.nodes[0], c.nodes[1]
 
@@ -257,7 +249,7 @@ func TestAVerdictLetsConnectionsToADeadNodeBeReset(t *testing.T) {
 	defer conn.Close()
 
 	start := time.Now()
-	c.unplug(victim)
+	c.lan.Unplug(victim.name)
 	c.awaitListed(victim)
 
 	// Do what Kubernetes' controllers would do.

@@ -173,7 +173,7 @@ func (c *cluster) timeUntilServed(start time.Time, from netns.NS, addrs ...strin
 
 // cpuTime returns the CPU time that a node's agent has used.
 func (c *cluster) cpuTime(n *node) (total time.Duration) {
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", n.agent.Process.Pid))
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", n.agent.Pid()))
 	c.must(err)
 
 	_, afterName, _ := strings.Cut(string(stat), ") ")

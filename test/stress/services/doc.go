@@ -3,6 +3,6 @@
 // model.Select says, what the kernel's maps say, where packets go, and what explain says. At last the kernel must be as
 // after a fresh load.
 //
-// What is done follows from a seed, which every failure prints: `make stress SEED=n` does it again. How long things
+// What is done follows from a seed, which every failure prints: the flag -seed does it again. How long things
 // take does not.
 package services

@@ -9,8 +9,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -23,8 +21,8 @@ import (
 	"minato/internal/source"
 	"minato/internal/source/kube"
 	"minato/internal/sys/nfnl"
+	"minato/test/kit/agenttest"
 	"minato/test/kit/netnstest"
-	"minato/test/kit/testenv"
 )
 
 // node is what keeps the kernel at what the API says.
@@ -35,37 +33,18 @@ type node interface {
 
 // process is minato-agent, ended by SIGKILL.
 type process struct {
-	w    *world
-	dir  string
-	stop func()
+	w   *world
+	dir string
+	*netnstest.Process
 }
-
-var agentBinary, removeBinary = testenv.BuildOnce("minato/cmd/minato-agent", "-ldflags=-s -w")
 
 func (p *process) start() {
-	at, err := agentBinary()
-	if err != nil {
-		p.w.t.Fatal(err)
-	}
-	kubeconfig := filepath.Join(p.dir, "kubeconfig")
-	content := fmt.Sprintf("apiVersion: v1\nkind: Config\nclusters: [{name: c, cluster: {server: \"http://%s\"}}]\n"+
-		"contexts: [{name: c, context: {cluster: c}}]\ncurrent-context: c\n", p.w.apiAddr)
-	if err := os.WriteFile(kubeconfig, []byte(content), 0o600); err != nil {
-		p.w.t.Fatal(err)
-	}
-	cmd := exec.Command(at, "--kubeconfig", kubeconfig, "--node-name", "node1", "--detect-local-mode=NodeCIDR",
-		"--service-cidr", serviceCIDRs[0].String(),
-		"--components", "proxy", "--state-dir", p.dir)
-	if err := netnstest.Start(p.w.node, cmd); err != nil {
-		p.w.t.Fatal(err)
-	}
-	p.stop = sync.OnceFunc(func() {
-		_ = unix.Kill(cmd.Process.Pid, unix.SIGKILL)
-		_ = cmd.Wait()
-	})
+	p.Process = agenttest.Start(p.w.t, p.w.node, "--kubeconfig", p.w.endpoint.Kubeconfig, "--node-name", "node1",
+		"--detect-local-mode=NodeCIDR", "--service-cidr", serviceCIDRs[0].String(), "--components", "proxy",
+		"--state-dir", p.dir)
 }
 
-func (p *process) kill() { p.stop() }
+func (p *process) kill() { p.Stop(os.Kill) }
 
 // faulty is a node in this process, whose commits fail now and then: refused, lost on the way, or done but unknown.
 type faulty struct {
@@ -112,7 +91,7 @@ func (f *faulty) start() {
 	if err != nil {
 		f.w.t.Fatal(err)
 	}
-	client, err := kube.NewClient(&rest.Config{Host: "http://" + f.w.apiAddr, Dial: f.w.node.DialContext})
+	client, err := kube.NewClient(&rest.Config{Host: f.w.endpoint.URL, Dial: f.w.node.DialContext})
 	if err != nil {
 		f.w.t.Fatal(err)
 	}

@@ -29,20 +29,19 @@ import (
 
 var (
 	seed     = flag.Uint64("seed", 0, "what is done; 0: another at every run")
-	duration = flag.Duration("duration", 20*time.Second, "how long new rounds are begun")
+	duration = flag.Duration("duration", 10*time.Minute, "how long new rounds are begun; 20 s with -short")
 )
 
-func TestMain(m *testing.M) {
-	defer removeBinary()
-	m.Run()
-}
-
 func TestStress(t *testing.T) {
-	testenv.SkipUnlessSelected(t, "stress")
+	testenv.RequireMake(t)
 	first := *seed
 	if first == 0 {
 		first = rand.Uint64() >> 12
 	}
+	if testing.Short() {
+		*duration = 20 * time.Second
+	}
+
 	end := time.Now().Add(*duration)
 	for i := uint64(0); i == 0 || time.Now().Before(end) && *seed == 0 && !t.Failed(); i++ {
 		t.Run(fmt.Sprint("seed ", first+i), func(t *testing.T) { round(t, first+i) })

@@ -3,11 +3,11 @@
 package release_test
 
 import (
+	"os"
 	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -31,8 +31,6 @@ func node(more ...corev1.NodeAddress) *corev1.Node {
 func serveAPI(t *testing.T, g *guest.Guest) *fakeapi.Server {
 	t.Helper()
 	named := func(name string) metav1.ObjectMeta { return metav1.ObjectMeta{Namespace: "default", Name: name} }
-	slice := named("web-1")
-	slice.Labels = map[string]string{discoveryv1.LabelServiceName: "web"}
 	api := fakeapi.New()
 	api.Set(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default"}},
 		node(),
@@ -43,23 +41,18 @@ func serveAPI(t *testing.T, g *guest.Guest) *fakeapi.Server {
 				Ports: []corev1.ServicePort{{Port: 80, NodePort: 30081}}},
 			Status: corev1.ServiceStatus{LoadBalancer: corev1.LoadBalancerStatus{
 				Ingress: []corev1.LoadBalancerIngress{{IP: "192.168.3.130"}}}}},
-		&discoveryv1.EndpointSlice{ObjectMeta: slice, AddressType: discoveryv1.AddressTypeIPv4,
-			Ports:     []discoveryv1.EndpointPort{{Name: new(""), Port: new(int32(80))}},
-			Endpoints: []discoveryv1.Endpoint{{Addresses: []string{guest.Router}}}},
+		fakeapi.EndpointSlice("web", 80, guest.Router),
 		&networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "minato"},
 			Spec: networkingv1.IngressClassSpec{Controller: "minato.io/ingress"}},
 		&networkingv1.Ingress{ObjectMeta: named("web"), Spec: networkingv1.IngressSpec{IngressClassName: new("minato"),
 			DefaultBackend: &networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: "web",
 				Port: networkingv1.ServiceBackendPort{Number: 80}}}}})
-	l, err := g.LAN.Listen(t.Context(), "tcp", guest.Router+":6443")
+
+	kubeconfig, err := os.ReadFile(fakeapi.Serve(t, g.LAN, guest.Router+":6443", api).Kubeconfig)
 	if err != nil {
 		t.Fatal(err)
 	}
-	served := make(chan error)
-	go func() { served <- api.Serve(t.Context(), l) }()
-	t.Cleanup(func() { <-served })
-	g.Run(t, `echo '{apiVersion: v1, kind: Config, clusters: [{name: c, cluster: {server: "http://`+l.Addr().String()+`"}}],
-		contexts: [{name: c, context: {cluster: c}}], current-context: c}' >/tmp/kubeconfig`)
+	g.Run(t, "echo '"+string(kubeconfig)+"' >/tmp/kubeconfig")
 	return api
 }
 

@@ -5,6 +5,7 @@
 package release_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -16,8 +17,8 @@ import (
 
 	"minato/test/kit/guest"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/testenv"
-	"minato/test/kit/world"
 )
 
 var (
@@ -64,7 +65,9 @@ func (m machine) take(t *testing.T, steps []step) {
 // release returns the folder of `make release`. Tests call it first, so a plain `go test` downloads and boots nothing.
 func release(t *testing.T) string {
 	t.Helper()
-	return testenv.RequireEnv(t, "MINATO_RELEASE", "test-vm")
+	testenv.SkipIfShort(t)
+	testenv.RequireMake(t)
+	return cmp.Or(os.Getenv("MINATO_RELEASE"), "../../../bin/release")
 }
 
 func released(t *testing.T, name string) string {
@@ -116,7 +119,7 @@ func (m machine) fetch(address, want string) error {
 func (m machine) awaitPage(t *testing.T, want string, addresses ...string) {
 	t.Helper()
 	for _, address := range addresses {
-		world.Eventually(t, guest.Patience/2, func() error { return m.fetch(address, want) })
+		poll.OKWithin(t, guest.Patience/2, func() error { return m.fetch(address, want) })
 	}
 }
 

@@ -73,7 +73,7 @@ func neighbours(host bool, serves func(*testing.T, machine)) []step {
 // followAdvice waits until `minato status` prints cures that match the patterns, and runs all its cures.
 func followAdvice(t *testing.T, m machine, patterns ...string) {
 	t.Helper()
-	cures := m.Await(t, "minato status | sed -n 's/.*run: //p' | sort -u", patterns...)
+	cures := m.Await(t, "minato status -v | sed -n 's/.*run: //p' | sort -u", patterns...)
 	t.Log(cures)
 	m.Run(t, "sudo sh -e <<'END'\n"+cures+"END")
 }

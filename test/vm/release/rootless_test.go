@@ -52,7 +52,7 @@ func useRootlessPods(t *testing.T, m machine) {
 	m.Await(t, "k exec app-0 -- timeout 20 wget -qO- http://guarded/config", "^config\n$")
 	m.Run(t, "! k exec app-1 -- timeout 10 wget -qO- http://guarded/config")
 	m.Run(t, "! minato explain guarded:80 --from pod/default/app-1", "NetworkPolicy")
-	m.Await(t, "minato flows svc/guarded; k top pod app-0", `default/app-0 .* default/guarded`, `app-0 +\d+m`)
+	m.Await(t, "minato flows -v svc/guarded; k top pod app-0", `default/app-0 .* default/guarded`, `app-0 +\d+m`)
 	m.Run(t, `socat TCP-LISTEN:5432,fork,reuseaddr SYSTEM:'echo database' 2>err & trap "kill $!" EXIT
 		k exec app-0 -- sh -c 'sleep 10 | nc host.minato.internal 5432'`, "^database\n$")
 	m.Run(t, "k delete pod volumes privileged stranger --grace-period=1")

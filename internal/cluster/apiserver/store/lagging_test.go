@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"minato/test/kit/poll"
 )
 
 // etcd 3.6.8 kept them until it read for another such watch.
@@ -30,5 +32,5 @@ func TestTheEventsOfALaggingWatchAreFreed(t *testing.T) {
 	s.etcd.Server.KV().Commit() // so that no pending write is freed in place of the events
 	before := inUse()
 	<-client.Watch(t.Context(), "small", clientv3.WithRev(1)) // etcd reads the events of all keys for it
-	await(t, "free memory", func() bool { return inUse()-before < events*size/4 })
+	poll.Until(t, "free memory", func() bool { return inUse()-before < events*size/4 })
 }

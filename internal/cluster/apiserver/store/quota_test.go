@@ -6,11 +6,12 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"minato/test/kit/poll"
 )
 
 const testQuota = 8 << 20
@@ -31,15 +32,6 @@ func startWithQuota(t *testing.T, dir string) (*Store, func(clientv3.Op) error) 
 	}
 }
 
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("waited in vain for ", what)
-		}
-	}
-}
-
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
@@ -52,7 +44,7 @@ func TestHistoryIsCompactedBySize(t *testing.T) {
 	for range 3 * testQuota / len(large) {
 		must(t, do(clientv3.OpPut("key", large)))
 	}
-	await(t, "a compaction", func() bool { return s.CompactRevision() > 0 && s.CheckQuota() == nil })
+	poll.Until(t, "a compaction", func() bool { return s.CompactRevision() > 0 && s.CheckQuota() == nil })
 }
 
 func TestAFullStoreLetsTheUserDeleteAndRecovers(t *testing.T) {
@@ -63,7 +55,7 @@ func TestAFullStoreLetsTheUserDeleteAndRecovers(t *testing.T) {
 			must(t, err)
 		}
 	}
-	await(t, "a full store", func() bool { return s.CheckQuota() != nil })
+	poll.Until(t, "a full store", func() bool { return s.CheckQuota() != nil })
 	for _, key := range []string{"new", "pod"} {
 		if err := do(clientv3.OpPut(key, large)); !errors.Is(err, rpctypes.ErrNoSpace) {
 			t.Errorf("a large value for %s: %v", key, err)
@@ -71,7 +63,7 @@ func TestAFullStoreLetsTheUserDeleteAndRecovers(t *testing.T) {
 	}
 	must(t, do(clientv3.OpPut("pod", "running, and being deleted")))
 	must(t, do(clientv3.OpDelete("large", clientv3.WithPrefix())))
-	await(t, "room", func() bool { return s.CheckQuota() == nil })
+	poll.Until(t, "room", func() bool { return s.CheckQuota() == nil })
 	must(t, do(clientv3.OpPut("new", large)))
 }
 

@@ -1,4 +1,4 @@
-//go:build linux && !race
+//go:build linux
 
 package kernel_test
 
@@ -18,6 +18,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/nfnl"
 	"minato/test/kit/nfnltest"
+	"minato/test/kit/testenv"
 )
 
 // The tests of this file compute for a long time in one goroutine, so the race detector would only slow them down.
@@ -157,6 +158,7 @@ func checkExcluded(t *rapid.T, k *nfnltest.Kernel, s *model.Snapshot, failed map
 }
 
 func TestAnySequenceOfChangesRestartsAndFaultsReachesThePlan(t *testing.T) {
+	testenv.SkipIfShort(t)
 	rapid.Check(t, func(t *rapid.T) {
 		k := nfnltest.New()
 		c := &checker{t: t, k: k, prev: map[nftables.Key]outcome{}, next: map[nftables.Key]outcome{}}

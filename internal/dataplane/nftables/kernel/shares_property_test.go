@@ -1,4 +1,4 @@
-//go:build linux && !race
+//go:build linux
 
 package kernel_test
 
@@ -16,6 +16,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/nfnl"
 	"minato/test/kit/nfnltest"
+	"minato/test/kit/testenv"
 )
 
 // This property runs without the race detector, like that of property_test.go.
@@ -34,6 +35,7 @@ func genShared(t *rapid.T) *model.Service {
 }
 
 func TestAnySequenceOfSharesRestartsAndFaultsReachesThePlan(t *testing.T) {
+	testenv.SkipIfShort(t)
 	to := key(model.Outside, "10.96.0.1:80", model.TCP)
 	rapid.Check(t, func(t *rapid.T) {
 		k := nfnltest.New()

@@ -23,6 +23,7 @@ import (
 	"minato/internal/model/netpol"
 	"minato/internal/sys/nfnl"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 	"minato/test/kit/testenv"
 )
 
@@ -75,7 +76,7 @@ func TestSCTP(t *testing.T) {
 			_, err := client.WriteTo(b, &net.IPAddr{IP: net.ParseIP(to)})
 			check(t, err)
 		}
-		check(t, server.SetDeadline(time.Now().Add(netnstest.LongTimeout)))
+		check(t, server.SetDeadline(time.Now().Add(poll.Timeout)))
 		got := make([]byte, 200)
 		if _, _, err := server.ReadFrom(got); err != nil || got[1] != 2 {
 			t.Errorf("%s: packet %d is the first to arrive (%v), but only the last one is allowed", network, got[1], err)
@@ -98,10 +99,10 @@ func TestConnectionsEndWhenTheyBecomeForbiddenAndOthersGoOn(t *testing.T) {
 				for _, y := range []way{{from, "a", "tcp", 80}, {from, "a", "udp", 80}, {from, "a", "tcp", 9000},
 					{from, "a", "udp", 9000}} {
 					for family := range 2 {
-						c, err := w.dial(y, family, netnstest.LongTimeout)
+						c, err := w.dial(y, family, poll.Timeout)
 						check(t, err)
 						defer c.Close()
-						check(t, echo(c, netnstest.LongTimeout))
+						check(t, echo(c, poll.Timeout))
 						all = append(all, kept{y, c})
 					}
 				}
@@ -117,7 +118,7 @@ func TestConnectionsEndWhenTheyBecomeForbiddenAndOthersGoOn(t *testing.T) {
 			for _, c := range all {
 				tries.Go(func() {
 					stays := c.port == 80 || c.from == "node1"
-					err := echo(c, map[bool]time.Duration{true: netnstest.LongTimeout, false: silence}[stays || c.network == "tcp"])
+					err := echo(c, map[bool]time.Duration{true: poll.Timeout, false: silence}[stays || c.network == "tcp"])
 					if (err == nil) != stays || c.network == "tcp" && errors.Is(err, os.ErrDeadlineExceeded) {
 						t.Errorf("%v to %s must go on: %t; got %v", c.way, c.RemoteAddr(), stays, err)
 					}
@@ -164,7 +165,7 @@ func TestAPingEndsToo(t *testing.T) {
 	check(t, err)
 	defer c.Close()
 	_, err = c.Write([]byte{8, 0, 0xf7, 0xf7, 0, 7, 0, 1})
-	check(t, errors.Join(err, c.SetDeadline(time.Now().Add(netnstest.LongTimeout))))
+	check(t, errors.Join(err, c.SetDeadline(time.Now().Add(poll.Timeout))))
 	_, err = c.Read(make([]byte, 100))
 	check(t, err)
 	before := pings()
@@ -194,7 +195,7 @@ func TestAFlowOfAnyOtherProtocolEndsToo(t *testing.T) {
 	defer client.Close()
 
 	_, err = client.Write([]byte("hello"))
-	check(t, errors.Join(err, server.SetDeadline(time.Now().Add(netnstest.LongTimeout))))
+	check(t, errors.Join(err, server.SetDeadline(time.Now().Add(poll.Timeout))))
 	_, err = server.Read(make([]byte, 100))
 	check(t, err)
 
@@ -222,13 +223,13 @@ func TestChangesAndRestartsNeitherOpenNorDrop(t *testing.T) {
 	defer clients.Wait()
 	defer stop.Store(true)
 	for family := range 2 {
-		forbidden, err := w.dial(way{"a", "c", "udp", 9000}, family, netnstest.LongTimeout)
+		forbidden, err := w.dial(way{"a", "c", "udp", 9000}, family, poll.Timeout)
 		check(t, err)
 		clients.Go(func() {
 			defer forbidden.Close()
 			for !stop.Load() {
 				_, _ = forbidden.Write([]byte("?")) // a lost one does not matter
-				if err := w.try(way{"a", "c", "udp", 80}, family, netnstest.LongTimeout); err != nil {
+				if err := w.try(way{"a", "c", "udp", 80}, family, poll.Timeout); err != nil {
 					t.Errorf("an allowed connection: %v", err)
 					return
 				}
@@ -256,7 +257,7 @@ func TestWithoutPoliciesThereIsNoTableAndTheProxyHasTheAddressOfItsNode(t *testi
 	}{{nil, "172.30.0.11"}, {[]string{"{ingress: [{}]}"}, "10.244.1.0"}, {nil, "172.30.0.11"}} {
 		w.restart()
 		w.set(c.specs...)
-		check(t, w.try(way{"proxy1", "c", "tcp", 9000}, 0, netnstest.LongTimeout))
+		check(t, w.try(way{"proxy1", "c", "tcp", 9000}, 0, poll.Timeout))
 		seen := netip.MustParseAddrPort((<-w.hosts["c"].conns).RemoteAddr().String()).Addr().String()
 		tables := netnstest.Run(t, w.hosts["node1"].ns, "nft", "list", "tables")
 		if seen != c.source || strings.Count(tables, "minato-policy") != 2*len(c.specs) {

@@ -13,7 +13,7 @@ import (
 
 	"minato/internal/dataplane/policy"
 	"minato/internal/model/netpol"
-	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // sctpSocket returns a socket of a host, with an address of the host to.
@@ -76,7 +76,7 @@ func TestAssociationsOfSCTP(t *testing.T) {
 				port := 80 + i/2
 				want := open(from, port)
 				if w.associates(from, family, port,
-					map[bool]time.Duration{true: netnstest.LongTimeout, false: silence}[want]) != want {
+					map[bool]time.Duration{true: poll.Timeout, false: silence}[want]) != want {
 					t.Errorf("%s: from %s to %s must pass: %t", spec, from,
 						netip.AddrPortFrom(w.hosts["a"].addrs[family], uint16(port)), want)
 				}

@@ -23,6 +23,7 @@ import (
 	"minato/internal/source/kube"
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // silence is how long a test waits for an answer that must not come.
@@ -190,7 +191,7 @@ func (w *world) expect(ways map[way]bool) {
 	for y, passes := range ways {
 		for family := range 2 {
 			go func() {
-				err := w.try(y, family, map[bool]time.Duration{true: netnstest.LongTimeout, false: silence}[passes])
+				err := w.try(y, family, map[bool]time.Duration{true: poll.Timeout, false: silence}[passes])
 				if (err == nil) == passes {
 					results <- nil
 				} else {

@@ -46,8 +46,11 @@ func render(t *testing.T, template string, change func(*Renderer, *Release)) (ou
 }
 
 func TestAChartIsUntrusted(t *testing.T) {
+	testenv.WithEachHelm(t, testUntrustedCharts)
+}
+
+func testUntrustedCharts(t *testing.T) {
 	const forever = "{{ range until 99999 }}{{ range until 99999 }}{{ end }}{{ end }}"
-	t.Setenv("PATH", testenv.RequireEnv(t, "MINATO_HELM", "test-helm"))
 	outside := filepath.Join(t.TempDir(), "outside")
 	write(t, outside+"/Chart.yaml", "{apiVersion: v2, name: canary, version: 1.0.0}")
 	link := func(to string) func(*Renderer, *Release) {

@@ -8,6 +8,7 @@ import (
 
 	"minato/internal/model"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 func TestAgentsOfOneProcessTellADelayFromAFailure(t *testing.T) {
@@ -18,7 +19,7 @@ func TestAgentsOfOneProcessTellADelayFromAFailure(t *testing.T) {
 	for i, name := range []string{"a", "b", "c"} {
 		members = append(members, Member{Name: name, Addr: netip.AddrFrom4([4]byte{127, 0, 0, byte(i + 1)})})
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), netnstest.LongTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
 	var all []*Heartbeat
 	var paused, noticed time.Time

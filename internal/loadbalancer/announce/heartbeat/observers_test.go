@@ -9,11 +9,11 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"time"
 
 	"minato/internal/loadbalancer/announce/heartbeat/observer"
 	"minato/internal/model"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 func TestMessagesForObserversAreParsed(t *testing.T) {
@@ -107,19 +107,19 @@ func TestObserversTellAPulledCableFromAHandover(t *testing.T) {
 	}
 
 	for _, agent := range agents {
-		await(t, "the recorders are warm", agent.holdsBackNoVerdicts)
+		poll.Until(t, "the recorders are warm", agent.holdsBackNoVerdicts)
 	}
 	netnstest.Run(t, nsB, "ip", "link", "set", "eth0", "down")
 	agents["a"].eventually(t, "b", model.PeerDead)
 
 	netnstest.Run(t, nsB, "ip", "link", "set", "eth0", "up")
-	await(t, "the verdict ends", func() bool {
+	poll.Until(t, "the verdict ends", func() bool {
 		_, hasVerdict := agents["a"].state("b")
 		return !hasVerdict
 	})
 
 	agents["b"].stop()
-	await(t, "a recorder misses b's successor", func() bool {
+	poll.Until(t, "a recorder misses b's successor", func() bool {
 		_, nodesOfA := agents["a"].VerdictHold()
 		_, nodesOfA0 := agents["a0"].VerdictHold() // five of the six agents are recorders
 		return slices.Contains(nodesOfA, "b") || slices.Contains(nodesOfA0, "b")
@@ -130,13 +130,4 @@ func (e *ear) holdsBackNoVerdicts() bool {
 	e.Heartbeat.mu.Lock()
 	defer e.Heartbeat.mu.Unlock()
 	return e.observation != nil && e.observation.decision.Hold == ""
-}
-
-func await(t *testing.T, what string, condition func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(wait); !condition(); time.Sleep(heartbeatInterval) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timeout: %s", what)
-		}
-	}
 }

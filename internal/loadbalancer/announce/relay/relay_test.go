@@ -31,17 +31,12 @@ type link struct {
 
 func newLink(t *testing.T, vip string) link {
 	t.Helper()
-	l := link{netip.MustParseAddr(vip), netnstest.NewNamespace(t, "client"), netnstest.NewNamespace(t, "node1"),
-		netnstest.NewNamespace(t, "node2")}
-	lan := netnstest.NewNamespace(t, "lan")
-	netnstest.Run(t, lan, "ip", "link", "add", "br0", "type", "bridge", "mcast_snooping", "0")
-	netnstest.Run(t, lan, "ip", "link", "set", "br0", "up")
-	for i, ns := range []netns.NS{l.client, l.node1, l.node2} {
-		port := fmt.Sprint("p", i)
-		netnstest.AddVethPair(t, ns, "eth0", fmt.Sprintf("192.0.2.1%d/24", i), lan, port, "")
-		netnstest.Run(t, ns, "ip", "address", "add", fmt.Sprintf("2001:db8::1%d/64", i), "dev", "eth0", "nodad")
-		netnstest.Run(t, lan, "ip", "link", "set", port, "master", "br0")
-		netnstest.WaitForIPv6Addrs(t, ns)
+	lan := netnstest.NewLAN(t)
+	l := link{
+		vip:    netip.MustParseAddr(vip),
+		client: lan.AddMachine("client", "192.0.2.10/24", "2001:db8::10/64"),
+		node1:  lan.AddMachine("node1", "192.0.2.11/24", "2001:db8::11/64"),
+		node2:  lan.AddMachine("node2", "192.0.2.12/24", "2001:db8::12/64"),
 	}
 	netnstest.Run(t, l.node1, "ip", "address", "add", vip, "dev", "lo")
 	netnstest.WaitForIPv6Addrs(t, l.node1)

@@ -1,6 +1,7 @@
 package observer
 
 import (
+	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -10,7 +11,6 @@ import (
 	"time"
 
 	"minato/internal/model"
-	"minato/test/kit/testenv"
 )
 
 // simNode is a node in a simulation. Its zero state is healthy.
@@ -300,15 +300,15 @@ func simulate(t *testing.T, seed uint64, size int, duration time.Duration) {
 		size, zones, len(delays), delays[len(delays)/2], delays[len(delays)-1], maxWrites)
 }
 
-func TestSimulatedFaultsCauseNoFalseVerdict(t *testing.T) {
-	for seed := range uint64(3) {
-		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) { simulate(t, seed, 200, 210*time.Second) })
-	}
-}
+// test/stress/observers passes larger values.
+var (
+	simulatedSeeds = flag.Uint64("seeds", 3, "how many simulations to run")
+	simulatedNodes = flag.Int("nodes", 200, "the size of the simulated cluster")
+	simulatedTime  = flag.Duration("simulate", 210*time.Second, "the simulated time")
+)
 
-func TestFiveThousandSimulatedNodes(t *testing.T) {
-	testenv.RequireEnv(t, "MINATO_OBSERVERS", "test-observers")
-	for seed := range uint64(10) {
-		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) { simulate(t, seed, 5000, 10*time.Minute) })
+func TestSimulatedFaultsCauseNoFalseVerdict(t *testing.T) {
+	for seed := range *simulatedSeeds {
+		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) { simulate(t, seed, *simulatedNodes, *simulatedTime) })
 	}
 }

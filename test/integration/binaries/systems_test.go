@@ -1,4 +1,4 @@
-package archtest
+package binaries
 
 import (
 	"cmp"
@@ -10,8 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"minato/test/kit/testenv"
 )
 
 // listed is a package as `go list` prints it.
@@ -28,7 +26,6 @@ func (p listed) Import(path string) (*types.Package, error) {
 
 // Compiling for another system takes minutes. Checking the types, without the functions of dependencies, takes seconds.
 func TestTheProgramsBuildForOtherSystems(t *testing.T) {
-	testenv.SkipIfShort(t)
 	for _, tt := range []struct{ system, arch, programs string }{
 		{"darwin", "amd64", clientProgram},
 		{"windows", "amd64", clientProgram},

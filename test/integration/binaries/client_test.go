@@ -1,4 +1,5 @@
-package archtest
+// Package binaries checks what the programs link, and that they build for other systems.
+package binaries
 
 import (
 	"os"
@@ -10,6 +11,8 @@ import (
 
 	"minato/test/kit/testenv"
 )
+
+const module = "minato/"
 
 const clientProgram = module + "cmd/kubectl-minato"
 
@@ -37,7 +40,6 @@ func TestTheClientLinksNoQUIC(t *testing.T) {
 }
 
 func TestTheClientIsSmall(t *testing.T) {
-	testenv.SkipIfShort(t)
 	const most = 67_900_000 // scripts/release refuses 70 MB, and other systems need up to 3% more than Linux
 	file := filepath.Join(t.TempDir(), "kubectl-minato")
 	if err := testenv.Build(file, clientProgram, "-ldflags=-s -w"); err != nil { // as `make client`

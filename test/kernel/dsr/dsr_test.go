@@ -1,5 +1,6 @@
 //go:build linux
 
+// Package dsr tests direct server return and the relay with real packets, on nodes without an API.
 package dsr
 
 import (
@@ -19,11 +20,27 @@ import (
 	"minato/internal/loadbalancer/announce"
 	"minato/internal/model"
 	"minato/internal/sys/nfnl"
+	"minato/test/kit/directreturn"
+	"minato/test/kit/netnstest"
 )
 
-func (l *LAN) web(pods string) *model.Service { return l.Service("shop", pods, Addrs...) }
+type lan struct {
+	*directreturn.LAN
+	t *testing.T
+}
 
-func (l *LAN) expectPods(want string) {
+func newLAN(t *testing.T, nodes int) *lan { return &lan{directreturn.NewLAN(t, nodes), t} }
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (l *lan) web(pods string) *model.Service { return l.Service("shop", pods, directreturn.Addrs...) }
+
+func (l *lan) expectPods(want string) {
 	l.t.Helper()
 	for _, c := range l.Clients {
 		if got := strings.Join(slices.Sorted(maps.Keys(c.Count(l.t, 80))), " "); got != want {
@@ -32,29 +49,29 @@ func (l *LAN) expectPods(want string) {
 	}
 }
 
-func (l *LAN) changePeer(n *Node, change func(*model.Peer)) {
+func (l *lan) changePeer(n *directreturn.Node, change func(*model.Peer)) {
 	peers := slices.Clone(l.Snapshot.Peers)
 	change(&peers[slices.Index(l.Nodes, n)])
 	l.Snapshot = l.Snapshot.WithPeers(peers)
 }
 
 // settle ends the time in which nodes may disagree.
-func (l *LAN) settle() {
+func (l *lan) settle() {
 	for _, n := range l.Nodes {
-		shell(l.t, n.NS, "nft 'flush set ip minato-direct unsettled; flush set ip6 minato-direct unsettled'")
+		netnstest.Shellf(l.t, n.NS, "nft 'flush set ip minato-direct unsettled; flush set ip6 minato-direct unsettled'")
 	}
 }
 
 // sent counts the TCP segments that the client has sent.
-func (l *LAN) sent() (n int) {
-	fmt.Sscan(shell(l.t, l.Clients[0].NS, `awk '/^Tcp: [0-9]/ {print $12 + $13}' /proc/net/snmp`), &n)
+func (l *lan) sent() (n int) {
+	fmt.Sscan(netnstest.Shellf(l.t, l.Clients[0].NS, `awk '/^Tcp: [0-9]/ {print $12 + $13}' /proc/net/snmp`), &n)
 	return n
 }
 
 // passed counts the packets that all nodes have passed on.
-func (l *LAN) passed() (sum int) {
+func (l *lan) passed() (sum int) {
 	for _, n := range l.Nodes {
-		rules := shell(l.t, n.NS, "nft list table ip minato-direct; nft list table ip6 minato-direct")
+		rules := netnstest.Shellf(l.t, n.NS, "nft list table ip minato-direct; nft list table ip6 minato-direct")
 		for _, m := range regexp.MustCompile(`dup to .* counter packets (\d+)`).FindAllStringSubmatch(rules, -1) {
 			packets, _ := strconv.Atoi(m[1])
 			sum += packets
@@ -64,7 +81,7 @@ func (l *LAN) passed() (sum int) {
 }
 
 func TestEachPodGetsItsShare(t *testing.T) {
-	l := NewLAN(t, 4)
+	l := newLAN(t, 4)
 	l.Set(l.web("r r rrrr tu"), nil)
 	for _, c := range l.Clients {
 		c.ExpectEven(t, 6)
@@ -75,7 +92,7 @@ func TestConnectionsSurviveChangesWhileANodeLags(t *testing.T) {
 	for lagging := range 4 {
 		t.Run(fmt.Sprint("node", lagging+1), func(t *testing.T) {
 			t.Parallel()
-			l, held := NewLAN(t, 4), Hold(t)
+			l, held := newLAN(t, 4), directreturn.Hold(t)
 			plain := l.web("r r - -")
 			plain.DSR = false
 			l.Set(plain, nil)
@@ -95,12 +112,12 @@ func TestConnectionsSurviveChangesWhileANodeLags(t *testing.T) {
 }
 
 func TestConnectionsSurviveTheAnnouncingNode(t *testing.T) {
-	l := NewLAN(t, 3)
+	l := newLAN(t, 3)
 	for _, c := range l.Clients {
 		l.Set(l.web("r r r"), nil)
-		dead, held := l.Announcer(c.To.Addr()), Hold(t)
+		dead, held := l.Announcer(c.To.Addr()), directreturn.Hold(t)
 		link := func(state string, heard model.PeerState) {
-			shell(t, l.bridge, "ip link set spread%d %s", dead.Addrs[0].As4()[3], state)
+			netnstest.Shellf(t, l.Switch.NS, "ip link set %s %s", dead.Name, state)
 			l.changePeer(dead, func(p *model.Peer) { p.State = heard })
 			node := *dead.Node
 			node.Ready = heard == model.PeerHealthy
@@ -111,7 +128,7 @@ func TestConnectionsSurviveTheAnnouncingNode(t *testing.T) {
 		link("nomaster", model.PeerDead)
 		held.End("its death", dead.Name) // its own connections are reset in the end
 
-		held = Hold(t)
+		held = directreturn.Hold(t)
 		held.Add(c, 30).Wait()
 		link("master lan", model.PeerHealthy)
 		l.settle()
@@ -120,9 +137,9 @@ func TestConnectionsSurviveTheAnnouncingNode(t *testing.T) {
 }
 
 func TestConnectionsSurviveAHungAgentAndAnOutageOfItsNode(t *testing.T) {
-	l := NewLAN(t, 3)
+	l := newLAN(t, 3)
 	l.Set(l.web("r r r"), nil)
-	conns, hung := map[*Conn]bool{}, l.Announcer(Addrs[0].Addr())
+	conns, hung := map[*directreturn.Conn]bool{}, l.Announcer(directreturn.Addrs[0].Addr())
 	for range 60 {
 		conn := l.Clients[0].MustDial(t)
 		conns[conn] = strings.HasPrefix(conn.Pod, hung.Name)
@@ -131,7 +148,7 @@ func TestConnectionsSurviveAHungAgentAndAnOutageOfItsNode(t *testing.T) {
 		state model.PeerState
 		link  string
 	}{{model.PeerDead, "master lan"}, {model.PeerStopped, "nomaster"}, {model.PeerDead, "master lan"}} {
-		shell(t, l.bridge, "ip link set spread%d %s", hung.Addrs[0].As4()[3], c.link)
+		netnstest.Shellf(t, l.Switch.NS, "ip link set %s %s", hung.Name, c.link)
 		l.changePeer(hung, func(p *model.Peer) { p.State = c.state })
 		for _, pods := range []string{"r r rrrr", "r rrrr r"} {
 			l.Set(l.web(pods), hung)
@@ -149,9 +166,9 @@ func TestConnectionsSurviveAHungAgentAndAnOutageOfItsNode(t *testing.T) {
 }
 
 func TestPacketTooBigFindsItsConnection(t *testing.T) {
-	l := NewLAN(t, 3)
+	l := newLAN(t, 3)
 	l.Set(l.web("- r -"), nil)
-	older := []*Conn{l.Clients[0].Behind().MustDial(t), l.Clients[1].Behind().MustDial(t)}
+	older := []*directreturn.Conn{l.Clients[0].Behind().MustDial(t), l.Clients[1].Behind().MustDial(t)}
 	l.Set(l.web("r t r"), nil)
 	for i, c := range l.Clients {
 		older[i].ExpectLarge(t)
@@ -163,7 +180,7 @@ func TestPacketTooBigFindsItsConnection(t *testing.T) {
 
 func TestAStrayPacketIsResetAfterABoundedWalk(t *testing.T) {
 	const nodes = announce.MaxNodesPerBucket + 1
-	l := NewLAN(t, nodes)
+	l := newLAN(t, nodes)
 	for _, c := range l.Clients {
 		l.Set(l.web("r"), nil)
 		conn := c.MustDial(t)
@@ -181,7 +198,7 @@ func TestAStrayPacketIsResetAfterABoundedWalk(t *testing.T) {
 }
 
 func TestNodesThatDisagreePassASYNOnOnce(t *testing.T) {
-	l := NewLAN(t, 2)
+	l := newLAN(t, 2)
 	l.Set(l.web("r -"), nil)
 	l.Set(l.web("- r"), l.Nodes[1]) // each takes the other for the only node with an endpoint
 	for _, c := range l.Clients {
@@ -195,12 +212,12 @@ func TestNodesThatDisagreePassASYNOnOnce(t *testing.T) {
 }
 
 func TestSomeNodesGetNoShare(t *testing.T) {
-	l := NewLAN(t, 3)
+	l := newLAN(t, 3)
 	l.Set(l.web("r r r"), nil)
-	other := l.Nodes[slices.IndexFunc(l.Nodes, func(n *Node) bool {
-		return n != l.Announcer(Addrs[0].Addr()) && n != l.Announcer(Addrs[1].Addr())
+	other := l.Nodes[slices.IndexFunc(l.Nodes, func(n *directreturn.Node) bool {
+		return n != l.Announcer(directreturn.Addrs[0].Addr()) && n != l.Announcer(directreturn.Addrs[1].Addr())
 	})]
-	start, announcer := l.Snapshot, l.Announcer(Addrs[0].Addr())
+	start, announcer := l.Snapshot, l.Announcer(directreturn.Addrs[0].Addr())
 	for _, c := range []struct {
 		peer  model.Peer
 		node  func(*model.Node)
@@ -228,7 +245,7 @@ func TestSomeNodesGetNoShare(t *testing.T) {
 }
 
 func TestASharedAddressAndSourceRanges(t *testing.T) {
-	l := NewLAN(t, 2)
+	l := newLAN(t, 2)
 	blog := l.Clients[0]
 	blog.To = netip.AddrPortFrom(blog.To.Addr(), 81)
 	plain, closed := l.Service("blog", "r r", blog.To), l.web("r r")
@@ -248,7 +265,7 @@ func TestASharedAddressAndSourceRanges(t *testing.T) {
 }
 
 // repair does what the apply.Loop does when Observe asks for it, until that is content.
-func (l *LAN) repair(n *Node) {
+func (l *lan) repair(n *directreturn.Node) {
 	l.t.Helper()
 	for range 100 {
 		if differs, _ := n.Direct.DetectDrift(l.t.Context()); !differs {
@@ -263,27 +280,27 @@ func (l *LAN) repair(n *Node) {
 }
 
 func TestTheRulesAreAdoptedRepairedAndRemoved(t *testing.T) {
-	l := NewLAN(t, 2)
+	l := newLAN(t, 2)
 	l.Set(l.web("r r"), nil)
-	n := l.Announcer(Addrs[0].Addr())
+	n := l.Announcer(directreturn.Addrs[0].Addr())
 	const list = "nft -a list table ip minato-direct | head -n 1; nft list map ip minato-direct first | tr , '\\n' | wc -l"
-	before := shell(t, n.NS, list)
+	before := netnstest.Shellf(t, n.NS, list)
 	n.Restart()
 	n.Apply(l.Snapshot.WithPeers(nil))
-	if got := shell(t, n.NS, list); got != before || !n.Joined {
+	if got := netnstest.Shellf(t, n.NS, list); got != before || !n.Joined {
 		t.Errorf("before the first heartbeats: %s, want %s; joined: %t", got, before, n.Joined)
 	}
 	l.repair(n)
-	if got := shell(t, n.NS, list); got != before {
+	if got := netnstest.Shellf(t, n.NS, list); got != before {
 		t.Errorf("after them: %s, want %s", got, before)
 	}
 
-	shell(t, n.NS, "nft flush map ip minato-direct first")
+	netnstest.Shellf(t, n.NS, "nft flush map ip minato-direct first")
 	if lines, _ := n.Direct.Diff(); len(lines) != 1 || !strings.Contains(lines[0], "172.30.0.200:80") {
 		t.Errorf("the differences are %q", lines)
 	}
 	for _, damage := range []string{"list tables", "flush table ip minato-direct", "delete table ip6 minato-direct"} {
-		shell(t, n.NS, "nft %s", damage)
+		netnstest.Shellf(t, n.NS, "nft %s", damage)
 		l.repair(n)
 	}
 	l.expectPods("node1-0 node2-0")
@@ -294,10 +311,10 @@ func TestTheRulesAreAdoptedRepairedAndRemoved(t *testing.T) {
 	l.expectPlain()
 }
 
-func (l *LAN) expectPlain() {
+func (l *lan) expectPlain() {
 	l.t.Helper()
 	for _, n := range l.Nodes {
-		if tables := shell(l.t, n.NS, "nft list tables"); strings.Contains(tables, "direct") {
+		if tables := netnstest.Shellf(l.t, n.NS, "nft list tables"); strings.Contains(tables, "direct") {
 			l.t.Errorf("%s has %s", n.Name, tables)
 		}
 	}
@@ -311,20 +328,20 @@ func TestWithoutDupTheServiceIsPlainLocal(t *testing.T) {
 	if _, err := os.Stat("/etc/modprobe.d/no-dup.conf"); err != nil {
 		t.Setenv(nfnl.UnsupportedExprsEnv, "dup")
 	}
-	l := NewLAN(t, 2)
-	l.Set(l.Service("shop", "r r", Addrs[0]), nil)
-	l.Set(l.Service("shop", "r r", Addrs[0]), nil)
+	l := newLAN(t, 2)
+	l.Set(l.Service("shop", "r r", directreturn.Addrs[0]), nil)
+	l.Set(l.Service("shop", "r r", directreturn.Addrs[0]), nil)
 	l.expectPlain()
-	n := l.Announcer(Addrs[0].Addr())
+	n := l.Announcer(directreturn.Addrs[0].Addr())
 	if n.Joined || len(n.Events) != 1 || !strings.Contains(n.Events[0], "its kernel lacks nft_dup for IPv4") {
 		t.Errorf("joined: %t; Events: %q", n.Joined, n.Events)
 	}
 }
 
 func TestAnAddressOnASecondLinkIsPlainLocal(t *testing.T) {
-	l, at := NewLAN(t, 1), netip.MustParseAddrPort("172.30.5.200:80")
+	l, at := newLAN(t, 1), netip.MustParseAddrPort("172.30.5.200:80")
 	n := l.Nodes[0]
-	shell(t, n.NS, "ip link add eth1 up type veth peer name other; ip address add 172.30.5.1/24 dev eth1")
+	netnstest.Shellf(t, n.NS, "ip link add eth1 up type veth peer name other; ip address add 172.30.5.1/24 dev eth1")
 	l.Set(l.Service("shop", "r", at), nil)
 	if all, _ := n.Direct.DSRPorts(at.Addr()); all != nil || !strings.Contains(fmt.Sprint(n.Events), "than eth0") {
 		t.Errorf("spread: %v; Events: %q", all, n.Events)

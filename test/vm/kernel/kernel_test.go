@@ -1,7 +1,7 @@
 //go:build linux
 
-// Package kernel_test is the part of test/vm/release that `make ci` runs: Debian 12's kernel with its modules and cgroups v2,
-// without systemd. MINATO_BIN names the program.
+// Package kernel_test is the part of test/vm that `make ci` runs: Debian 12's kernel with its modules and cgroups v2,
+// without systemd.
 package kernel_test
 
 import (
@@ -70,7 +70,7 @@ echo $! >/tmp/unshare`
 const inside = `first=$(pgrep -P $(cat /tmp/unshare)); minato() { nsenter -t $first -a minato "$@"; }; `
 
 func TestTheKernelOfDebian12(t *testing.T) {
-	minato := testenv.RequireEnv(t, "MINATO_BIN", "ci")
+	minato := testenv.Minato(t)
 	files := guest.Linux61.Images(t, "busybox")
 	files["minato"] = minato
 	guest.Linux61.Compile(t, files, suites...)
