@@ -7,7 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -16,7 +16,6 @@ import (
 // fakeMake records its arguments. The files in its folder say which targets fail, and which one waits for a signal.
 const fakeMake = `#!/bin/sh
 cd "${0%/*}"; shift; echo "$*$RUN$SKIP$FOCUS$FLAGS" >>calls
-[ ! -e "$1.empty" ] || echo 'ok  	minato/test/a 0.1s [no tests to run]'
 [ ! -e "$1.fails" ] || { printf '%s\n' '--- FAIL: TestA (1s)' '    --- FAIL: TestA/b (1s)'; exit 1; }
 [ ! -e "$1.waits" ] || { echo >"$1.waits"; exec sleep 600; }
 echo '    --- SKIP: TestB/c (0s)'
@@ -59,7 +58,7 @@ func (tr *trial) expect(t *testing.T, s suite, marker, calls, row string) {
 func TestARunIsResumedAndAFailureStaysUntilItsPartPasses(t *testing.T) {
 	tr, s := newTrial(t), suite{"s", targets("a", "b", "c")}
 	tr.expect(t, s, "b.fails", "a, b, c", "**failed: b (TestA)**; 2 of 3 parts passed; 2 tests skipped")
-	tr.expect(t, s, "b.empty", "b", "**failed: b**; 2 of 3 parts passed; 3 tests skipped")
+	tr.expect(t, s, "b.fails", "b", "**failed: b (TestA)**; 2 of 3 parts passed; 2 tests skipped")
 	tr.now = "v2"
 	tr.expect(t, suite{"s", s.parts[:1]}, "nothing", "a", "passed; 1 test skipped")
 	if row := s.row(tr.known); !strings.Contains(row, "failed: b") || tr.known["a"].Version != "v2" ||
@@ -116,12 +115,19 @@ func TestAPartThatIsDisturbedKeepsItsLastResult(t *testing.T) {
 
 func TestALongSubtestHasAPartOfItsOwn(t *testing.T) {
 	var got []string
-	for _, p := range tests("x", []string{"A", "AB"}, "A/b") {
-		got = append(got, strings.Join(p.args[1:], " "))
+	for _, p := range tests("x/y", []string{"A", "AB"}, "A/b") {
+		got = append(got, strings.Join(p.args[2:], " "))
 	}
 	if want := "RUN=^A$$ SKIP=^A$$/^b$$, RUN=^AB$$, RUN=^A$$/^b$$"; strings.Join(got, ", ") != want {
 		t.Errorf("got %q, want %s", got, want)
 	}
+}
+
+func targets(names ...string) (all []part) {
+	for _, name := range names {
+		all = append(all, part{name: name, args: []string{name}})
+	}
+	return all
 }
 
 func checkout(t *testing.T) []suite {
@@ -140,27 +146,31 @@ func read(t *testing.T, file string) string {
 	return string(text)
 }
 
-func TestEverySuiteOfTheMakefileIsAmongTheParts(t *testing.T) {
-	missing := map[string]bool{}
-	suiteTarget := regexp.MustCompile(`(?m)^((test|ci|oracle|conformance|stress|fuzz)[\w-]*):`)
-	for _, m := range suiteTarget.FindAllStringSubmatch(read(t, "Makefile"), -1) {
-		missing[m[1]] = true
-	}
+// CI runs the other suites in full.
+func TestEverySuiteThatCIShortensIsAmongTheParts(t *testing.T) {
+	makefile, run := read(t, "Makefile"), map[string]bool{}
 	for _, s := range checkout(t) {
 		for _, p := range s.parts {
-			if _, exists := missing[p.args[0]]; !exists {
+			run[p.target()] = true
+			if !strings.Contains(makefile, "\n"+p.args[0]+":") {
 				t.Errorf("the Makefile has no target %s", p.args[0])
 			}
-			missing[p.args[0]] = false
 		}
 	}
-	const inCI = "test ci test-netns test-container test-helm oracle-ingress stress-ingress"
-	for _, target := range strings.Fields("test-all " + inCI) {
-		delete(missing, target)
-	}
-	for target, is := range missing {
-		if is {
-			t.Errorf("no part runs `make %s`", target)
+
+	inFull := strings.Fields("e2e/smoke e2e/site e2e/dashboard e2e/container oracle/nginx oracle/traefik vm/kernel")
+	for _, tier := range []string{"e2e", "oracle", "cluster", "vm", "stress"} {
+		entries, err := os.ReadDir("../../" + tier)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for _, e := range entries {
+			dir := tier + "/" + e.Name()
+			hasNoTests := dir == "cluster/gatewaysuite"
+			if !run[whole(dir).target()] && !slices.Contains(inFull, dir) && !hasNoTests {
+				t.Errorf("no part runs test/%s", dir)
+			}
 		}
 	}
 }

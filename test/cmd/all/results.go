@@ -83,7 +83,7 @@ func (s suite) row(known results) string {
 	var targets, failed []string
 	passed, skipped := 0, 0
 	for _, p := range s.parts {
-		targets = append(targets, "`"+p.args[0]+"`")
+		targets = append(targets, "`"+p.target()+"`")
 		r, ran := known[p.name]
 		if !ran {
 			continue
@@ -115,7 +115,7 @@ func (s suite) row(known results) string {
 	if skipped > 0 {
 		says = append(says, plural.Count(skipped, "test")+" skipped")
 	}
-	return fmt.Sprintf("| %s | %s | %s | %s |\n", s.title, strings.Join(slices.Compact(targets), ", "),
+	return fmt.Sprintf("| %s | %s | %s | %s |\n", s.title, strings.Join(slices.Compact(slices.Sorted(slices.Values(targets))), ", "),
 		s.releases(known), strings.Join(says, "; "))
 }
 

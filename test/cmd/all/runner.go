@@ -105,7 +105,7 @@ func (r runner) call(ctx context.Context, p part, calls [][]string) (_ result, d
 		cmd := exec.CommandContext(ctx, r.make, append([]string{"--no-print-directory"}, calls[done]...)...)
 		cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, &syscall.SysProcAttr{Setpgid: true}
 		// make also exports the variables of its command line, and these would narrow the part.
-		cmd.Env = append(os.Environ(), "MAKEFLAGS=", "RUN=", "SKIP=", "FOCUS=", "FLAGS=")
+		cmd.Env = append(os.Environ(), "MAKEFLAGS=", "SUITE=", "RUN=", "SKIP=", "FOCUS=", "FLAGS=")
 		cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }
 		if err := cmd.Run(); ctx.Err() != nil || err != nil && cmd.ProcessState == nil {
 			return result{}, done, fmt.Errorf("run %s: %w", p.name, cmp.Or(context.Cause(ctx), err))
@@ -124,10 +124,9 @@ var (
 	skip    = regexp.MustCompile(`(?m)^ *--- SKIP: `)
 )
 
-// judge reads the output of a part. `go test` succeeds if a pattern selects nothing, but the part has not.
+// judge reads the output of a part.
 func judge(output string, succeeded bool) result {
-	r := result{Passed: succeeded && !strings.Contains(output, "[no tests to run]"),
-		Skipped: len(skip.FindAllString(output, -1))}
+	r := result{Passed: succeeded, Skipped: len(skip.FindAllString(output, -1))}
 	for _, m := range failure.FindAllStringSubmatch(output, -1) {
 		r.Failed = append(r.Failed, m[1])
 	}

@@ -31,7 +31,7 @@ func suites(top string) ([]suite, error) {
 	kubeadm, errKubeadm := functions(top, "Test", "test/cluster/kubeadm")
 	guests, errGuests := functions(top, "Test", "test/vm/release")
 	stresses, errStresses := functions(top, "Test", "test/stress/instance")
-	stresses = slices.DeleteFunc(stresses, func(name string) bool { // a part of test-upgrade
+	stresses = slices.DeleteFunc(stresses, func(name string) bool { // a part of the upgrades
 		return strings.HasSuffix(name, "PreviousRelease")
 	})
 	fuzzers, errFuzzers := functions(top, "Fuzz", ".*")
@@ -46,59 +46,86 @@ func suites(top string) ([]suite, error) {
 	// take removes tests from kubeadm, so that they can form a suite of their own.
 	take := func(names ...string) []part {
 		kubeadm = slices.DeleteFunc(kubeadm, func(name string) bool { return slices.Contains(names, name) })
-		return released(tests("test-cluster", names))
+		return released(tests("cluster/kubeadm", names))
 	}
 	operation := take("TestFiveCommands", "TestWeek")
 	migrations := take("TestMetalLB", "TestCoreDNSChart", "TestTakeOver", "TestUpdate")
 	profiles := take("TestTalos", "TestK3s", "TestNewK3s", "TestCilium")
 
+	var upgrades []part
+	for _, commit := range storedFormats {
+		upgrades = append(upgrades,
+			part{name: "e2e upgrade " + commit, args: []string{"test-e2e", "RUN=PreviousRelease", "FROM=" + commit}},
+			whole("stress/instance").with("upgrade "+commit, "RUN=PreviousRelease", "FROM="+commit, "FLAGS=-cuts=6"))
+	}
+
+	walkthroughs := whole("e2e/walkthrough").with("", "SKIP=PreviousRelease")
+	gateway := part{name: "conformance gateway", args: []string{"conformance", "SUITE=gateway"}}
 	return []suite{
 		{"all walkthroughs: with IPv4, both IP families and IPv6",
-			targets("test-walkthrough", "test-walkthrough-dual", "test-walkthrough-ipv6")},
-		{"kube-proxy's tests, CoreDNS's answers and h2spec", targets("oracle", "oracle-dns", "oracle-http2")},
+			append([]part{walkthroughs}, each(walkthroughs, "IP_FAMILY", "dual", "ipv6")...)},
+		{"kube-proxy's tests, CoreDNS's answers and h2spec",
+			[]part{whole("oracle/kubeproxy"), whole("oracle/coredns"), whole("oracle/h2spec")}},
 		{"the chart's installation and operation on kubeadm 1.34", operation},
 		{"the same on kubeadm 1.37", withNewestKubernetes(operation)},
 		{"migrations on kubeadm", migrations},
 		{"imitations of Talos, k3s and Cilium", profiles},
-		{"other scenarios on kubeadm", released(tests("test-cluster", kubeadm))},
-		{"Kubernetes' conformance specs", released(each("conformance", "TARGET", "up", "agent"))},
-		{"the Gateway API's conformance suite", released(reporting(each("conformance-gateway", "TARGET", "up", "agent")))},
-		{"upgrades from the releases, and back",
-			released(each("test-upgrade", "FROM", "b443db9", "8b0c187", "367e34e2", "cd7b7bf5", "9c6bd552", "c9e19091"))},
-		{"the package, a clone and krew", released(targets("test-packages"))},
+		{"other scenarios on kubeadm", released(tests("cluster/kubeadm", kubeadm))},
+		{"Kubernetes' conformance specs",
+			released(each(part{name: "conformance", args: []string{"conformance"}}, "TARGET", "up", "agent"))},
+		{"the Gateway API's conformance suite", released(reporting(each(gateway, "TARGET", "up", "agent")))},
+		{"the state of each release", released(upgrades)},
+		{"the package, a clone and krew", released([]part{whole("e2e/packages")})},
 		{"Debian systems, Docker and Podman in QEMU",
-			released(tests("test-vm", guests, "TestHome/arm64", "TestREADME/arm64"))},
-		{"real applications behind Ingresses and a Gateway", targets("test-apps")},
-		{"the dashboard, with twelve faults in a shop", targets("test-shop")},
-		{"node failures in a large cluster", targets("test-observers")},
-		{"other projects' charts", targets("test-installs")},
+			released(tests("vm/release", guests, "TestHome/arm64", "TestREADME/arm64"))},
+		{"real applications behind Ingresses and a Gateway", []part{whole("e2e/apps")}},
+		{"the dashboard, with twelve faults in a shop", []part{whole("e2e/shop")}},
+		{"node failures in a large cluster", []part{whole("stress/observers")}},
+		{"other projects' charts", []part{whole("e2e/installs")}},
 		{"random changes, kills and power cuts",
-			append(targets("stress", "stress-connections"), tests("stress-instance", stresses)...)},
-		{"the race detector for the cluster", targets("test-race")},
-		{"fuzzing", tests("fuzz", fuzzers)},
+			append([]part{whole("stress/services"), whole("stress/connections")}, tests("stress/instance", stresses)...)},
+		{"the race detector for the cluster", []part{whole("stress/race")}},
+		{"fuzzing", tests("stress/fuzz", fuzzers)},
 	}, errors.Join(errKubeadm, errSettings, errGuests, errStresses, errFuzzers)
 }
 
-func targets(names ...string) (all []part) {
-	for _, name := range names {
-		all = append(all, part{name: name, args: []string{name}})
+// storedFormats are the commits of the releases, whose state must open in every later one.
+var storedFormats = []string{"b443db9", "8b0c187", "367e34e2", "cd7b7bf5", "9c6bd552", "c9e19091", "90f30713"}
+
+// whole returns the part that runs a directory below test, such as "e2e/shop".
+func whole(dir string) part {
+	tier, suite, _ := strings.Cut(dir, "/")
+	return part{name: dir, args: []string{"test-" + tier, "SUITE=" + suite}}
+}
+
+// target returns the arguments of make that select the part's whole suite.
+func (p part) target() string {
+	if len(p.args) > 1 && strings.HasPrefix(p.args[1], "SUITE=") {
+		return p.args[0] + " " + p.args[1]
 	}
-	return all
+	return p.args[0]
+}
+
+// with returns a variant of a part, with more words in its name and more variables for make.
+func (p part) with(words string, variables ...string) part {
+	p.name = strings.TrimSpace(p.name + " " + words)
+	p.args = slices.Concat(p.args, variables)
+	return p
 }
 
 // each returns a part for each value of a variable.
-func each(target, variable string, values ...string) (all []part) {
+func each(base part, variable string, values ...string) (all []part) {
 	for _, v := range values {
-		all = append(all, part{name: target + " " + v, args: []string{target, variable + "=" + v}})
+		all = append(all, base.with(v, variable+"="+v))
 	}
 	return all
 }
 
 // tests returns a part for each test, and one for each long subtest, which the part of its test leaves out.
-func tests(target string, names []string, long ...string) (all []part) {
+func tests(dir string, names []string, long ...string) (all []part) {
 	exact := func(name string) string { return "^" + strings.ReplaceAll(name, "/", "$$/^") + "$$" } // make halves the $$
 	for _, name := range slices.Concat(names, long) {
-		p := part{name: target + " " + name, args: []string{target, "RUN=" + exact(name)}}
+		p := whole(dir).with(name, "RUN="+exact(name))
 		var apart []string
 		for _, subtest := range long {
 			if strings.HasPrefix(subtest, name+"/") {
@@ -122,9 +149,7 @@ func released(all []part) []part {
 
 func withNewestKubernetes(all []part) (newest []part) {
 	for _, p := range all {
-		p.name += " newest"
-		p.args = append(slices.Clone(p.args), "KUBERNETES=newest")
-		newest = append(newest, p)
+		newest = append(newest, p.with("newest", "KUBERNETES=newest"))
 	}
 	return newest
 }

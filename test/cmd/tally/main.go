@@ -14,7 +14,7 @@ import (
 var skips string
 
 func main() {
-	quick := flag.Bool("quick", false, "accept the skips of package need, as `make test` does")
+	quick := flag.Bool("quick", false, "accept the skips of package testenv, as `make test` does")
 	flag.Parse()
 	expected, err := parseSkips(skips)
 	if err != nil {

@@ -64,7 +64,9 @@ func switchingGo(version string, online bool) string {
 func TestTheFirstCommandsOnOtherMachines(t *testing.T) {
 	const (
 		toolchain = `mkdir -p bin pkg/tool/os; echo 'echo fetched' | tee bin/go >pkg/tool/os/vet; echo "\"Dir\": \"$PWD\","`
-		refused   = "\n`make try` needs no privileges.*\nmake: .*\nexit 2\n$"
+		oneSuite  = "mkdir -p test/integration/a; touch test/integration/a/a_test.go; : >scripts/setup; " +
+			"SUITE=a RUN=TestA scripts/test-tier integration"
+		refused = "\n`make try` needs no privileges.*\nmake: .*\nexit 2\n$"
 	)
 	for _, c := range []struct {
 		name, line string
@@ -85,6 +87,12 @@ func TestTheFirstCommandsOnOtherMachines(t *testing.T) {
 			programs{"id": "echo 0", "apt-get": "exit 100", "go": switchingGo("go1.27.3", true)},
 			"cannot install .*absent.*\nthe tests that need them are left out\nexit 0"},
 		{"an unknown stage", "make ci STEP=kernal", nil, `^unknown STEP "kernal"; choose from: .*kernel`},
+		{"an unknown suite", "mkdir -p test/kernel/bgp; touch test/kernel/bgp/a_test.go; SUITE=pgb scripts/test-tier kernel",
+			nil, `^unknown SUITE "pgb"; choose from: bgp\nexit 2`},
+		{"a test that runs", oneSuite, programs{"go": "echo 'ok  a 0.1s'"}, "^ok  a 0.1s\nexit 0"},
+		{"a test that fails", oneSuite, programs{"go": "echo 'FAIL a'; exit 1"}, "^FAIL a\nexit 1"},
+		{"a pattern that selects no test", oneSuite, programs{"go": "echo 'ok  a 0.1s [no tests to run]'"},
+			"\nno test in test/integration/a matches RUN=TestA\nexit 1"},
 		{"a later patch", "make -s agent", programs{"go": switchingGo("go1.27.10 X:nodwarf5", true)},
 			"^go1.27.10 X:nodwarf5\nexit 0"},
 		{"a later patch that GOTOOLCHAIN names", "GOTOOLCHAIN=go1.27.10+auto make -s agent",
