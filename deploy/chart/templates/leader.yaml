@@ -21,10 +21,7 @@ rules:
 - apiGroups: [coordination.k8s.io]
   resources: [leases] # the Lease "minato" names the agent that does the work
   resourceNames: [minato]
-  verbs: [get, update]
-- apiGroups: [coordination.k8s.io]
-  resources: [leases] # older agents cannot use a right to create that is limited to a name
-  verbs: [create]
+  verbs: [get, create, update]
 ---
 {{ include "minato.agentBinding" (dict "root" . "role" "minato-leader" "namespace" "kube-system") }}
 {{- end }}
