@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"minato/internal/agent/allocator"
 	"minato/internal/model"
 	"minato/internal/source/kube"
 	"minato/internal/source/nodelist"
@@ -22,7 +21,7 @@ func (c Config) newNodeList() *kube.NodeList {
 	if c.ControllerSecretDir == "" {
 		return nil
 	}
-	return &kube.NodeList{Namespace: c.AgentNamespace, LocalNode: c.NodeName, LeaderLease: allocator.LeaseName()}
+	return &kube.NodeList{Namespace: c.AgentNamespace, LocalNode: c.NodeName}
 }
 
 // nodeWatchScope decides whether a proxy-only agent can watch just its own Node, as kube-proxy does. The agent needs

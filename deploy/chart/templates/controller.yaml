@@ -47,17 +47,6 @@ rules:
 {{ include "minato.agentBinding" (dict "root" . "role" "minato-node-list" "namespace" $namespace) }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata: {name: minato-controller-lease, namespace: kube-system}
-rules:
-- apiGroups: [coordination.k8s.io]
-  resources: [leases] # shows agents with a stale node list whether a controller of an earlier release has taken over
-  resourceNames: [minato]
-  verbs: [get]
----
-{{ include "minato.agentBinding" (dict "root" . "role" "minato-controller-lease" "namespace" "kube-system") }}
----
-apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: minato-controller}
 rules:

@@ -64,26 +64,13 @@ func KubeProxyConfig(ctx context.Context, client kubernetes.Interface) (string, 
 		ErrKubeProxyConfigUnreadable)
 }
 
-// readSystemConfigMap returns the files of a ConfigMap in kube-system. If get is forbidden, it falls back to list,
-// because older RBAC manifests grant only that verb.
+// readSystemConfigMap returns the files of a ConfigMap in kube-system.
 func readSystemConfigMap(ctx context.Context, client kubernetes.Interface, name string) (map[string]string, error) {
-	configMaps := client.CoreV1().ConfigMaps(metav1.NamespaceSystem)
-	configMap, err := configMaps.Get(ctx, name, metav1.GetOptions{})
-	if err == nil {
-		return source.ConfigMapFiles(configMap), nil
-	}
-	if !apierrors.IsForbidden(err) {
-		return nil, err
-	}
-
-	list, err := configMaps.List(ctx, withSelectors(metav1.ListOptions{}, source.Query{Name: name}))
+	configMap, err := client.CoreV1().ConfigMaps(metav1.NamespaceSystem).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
-	if len(list.Items) == 0 {
-		return nil, apierrors.NewNotFound(corev1.Resource("configmaps"), name)
-	}
-	return source.ConfigMapFiles(&list.Items[0]), nil
+	return source.ConfigMapFiles(configMap), nil
 }
 
 // HasKubeProxyPod reports whether kube-proxy is running on a node. If RBAC forbids listing pods, it checks the

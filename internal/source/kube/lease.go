@@ -2,7 +2,6 @@ package kube
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -59,9 +58,3 @@ func newSingleObjectStore[T runtime.Object](name model.ObjectName, onChange func
 // NewHolderIdentity returns a Lease's holder identity for one candidacy of a process. It is unique, so that a restarted
 // process does not mistake its predecessor's Lease for its own.
 func NewHolderIdentity(process string) string { return process + "/" + uuid.NewString() }
-
-// processOfHolder returns the argument of the NewHolderIdentity call that returned holder.
-func processOfHolder(holder string) string {
-	process, _, _ := strings.Cut(holder, "/")
-	return process
-}

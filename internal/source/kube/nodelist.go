@@ -8,27 +8,18 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
-	"k8s.io/utils/ptr"
 
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/source/nodelist"
 )
 
-const (
-	// leaderCheckInterval is how often an agent with a stale node list reads the controller's Lease.
-	leaderCheckInterval = time.Minute
-	leaderCheckTimeout  = 10 * time.Second
-)
-
 // NodeList makes Run read the Nodes from the controller's node list, while there is one. See package nodelist.
 type NodeList struct {
-	Namespace   string // the namespace of the list's ConfigMaps
-	LocalNode   string
-	LeaderLease model.ObjectName // the Lease that the controller holds
+	Namespace string // the namespace of the list's ConfigMaps
+	LocalNode string
 
 	headerInUse atomic.Pointer[nodelist.Header] // nil while all Nodes are watched
 }
@@ -53,10 +44,9 @@ type nodeListFollower struct {
 	config *NodeList
 	events chan func()
 
-	header      nodelist.Header
-	hasHeader   bool // it is known whether there is a list
-	isAbandoned bool // the current leader does not maintain the list
-	view        *nodelist.View
+	header    nodelist.Header
+	hasHeader bool // it is known whether there is a list
+	view      *nodelist.View
 
 	// Each of these stops some watches and waits for them. It is nil while they do not run.
 	stopAllNodes, stopList, stopControllerNode func()
@@ -72,22 +62,17 @@ func (f *nodeListFollower) run(ctx context.Context) {
 	stopHeader := startWatches(ctx, f.watchHeader)
 	defer stopWatches(&stopHeader, &f.stopAllNodes, &f.stopList, &f.stopControllerNode)
 
-	leaderCheck := time.NewTicker(leaderCheckInterval)
-	defer leaderCheck.Stop()
-
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case handle := <-f.events:
 			handle()
-		case <-leaderCheck.C:
-			f.isAbandoned = f.isAbandoned || f.hasLeaderWithoutList(ctx)
 		}
 
 		switch {
 		case !f.hasHeader: // wait, because the cluster may be too large to list its Nodes
-		case f.header.IsActive() && !f.isAbandoned:
+		case f.header.IsActive():
 			f.useList(ctx)
 		default:
 			f.useAllNodes(ctx)
@@ -152,11 +137,11 @@ func (f *nodeListFollower) storeNodes() {
 	f.queue.push(unthrottled, func(b *source.Batch) { b.ReplaceNodes(nodes) })
 }
 
-// watchHeader follows the header until ctx is canceled. If RBAC forbids that from the start, the chart is older than
-// the agent, and there is no list.
+// watchHeader follows the header until ctx is canceled. If RBAC forbids that from the start, the agent acts as if
+// there were no list.
 func (f *nodeListFollower) watchHeader(ctx context.Context) {
 	name := model.ObjectName{Namespace: f.config.Namespace, Name: nodelist.HeaderName}
-	onChange := func(configMap *corev1.ConfigMap) { f.send(ctx, func() { f.setHeader(ctx, configMap) }) }
+	onChange := func(configMap *corev1.ConfigMap) { f.send(ctx, func() { f.setHeader(configMap) }) }
 	onForbidden := func(error) { f.send(ctx, func() { f.hasHeader = true }) }
 
 	configMaps := NewResourceClient(f.client, source.ConfigMapKind, source.QueryByName(name))
@@ -164,7 +149,7 @@ func (f *nodeListFollower) watchHeader(ctx context.Context) {
 }
 
 // setHeader handles a new version of the header's ConfigMap, which is nil if it does not exist.
-func (f *nodeListFollower) setHeader(ctx context.Context, configMap *corev1.ConfigMap) {
+func (f *nodeListFollower) setHeader(configMap *corev1.ConfigMap) {
 	f.hasHeader = true
 	if configMap == nil {
 		f.header = nodelist.Header{}
@@ -172,34 +157,9 @@ func (f *nodeListFollower) setHeader(ctx context.Context, configMap *corev1.Conf
 	}
 
 	// Applying the chart can empty the ConfigMap. Keep the last header then, or all agents would list the Nodes at once.
-	header, err := nodelist.DecodeHeader(configMap)
-	if err != nil || header == f.header {
-		return
+	if header, err := nodelist.DecodeHeader(configMap); err == nil {
+		f.header = header
 	}
-	f.header = header
-	f.isAbandoned = f.hasLeaderWithoutList(ctx)
-}
-
-// hasLeaderWithoutList reports whether the list is stale although another process has been the leader for a while.
-// That is a controller of an earlier release, which will never renew the list. If there is no such leader, the
-// controller is only away.
-func (f *nodeListFollower) hasLeaderWithoutList(ctx context.Context) bool {
-	if !f.header.IsStale(time.Now()) {
-		return false
-	}
-
-	ctx, cancel := context.WithTimeout(MarkRequestsOptional(ctx), leaderCheckTimeout)
-	defer cancel()
-
-	name := f.config.LeaderLease
-	lease, err := f.client.CoordinationV1().Leases(name.Namespace).Get(ctx, name.Name, metav1.GetOptions{})
-	if err != nil || lease.Spec.AcquireTime == nil || lease.Spec.RenewTime == nil {
-		return false
-	}
-
-	holder := processOfHolder(ptr.Deref(lease.Spec.HolderIdentity, ""))
-	heldFor := lease.Spec.RenewTime.Sub(lease.Spec.AcquireTime.Time)
-	return holder != "" && holder != f.header.Publisher && heldFor > nodelist.StaleAfter
 }
 
 // shardWatch returns a function that follows one shard. While the shard is missing or unreadable, its last version

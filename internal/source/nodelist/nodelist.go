@@ -54,7 +54,7 @@ var ErrTooLarge = errors.New("the labels of the Nodes do not fit into a ConfigMa
 // Nodes.
 type Header struct {
 	Format    int       `json:"format"`
-	Publisher string    `json:"publisher,omitzero"` // the controller's identity in the leader election
+	Publisher string    `json:"publisher,omitzero"` // its identity in the leader election; only agents of 0.7 read it
 	Node      string    `json:"node,omitzero"`      // the node on which the controller runs
 	RenewedAt time.Time `json:"renewedAt,omitzero"`
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // AcquireLock blocks until this process holds the Lease or ctx is canceled, and keeps the Lease until done is called.
-// It returns an error if the Lease cannot be read or created, as with older RBAC manifests. done is never nil.
+// It returns an error if the Lease cannot be read or created. done is never nil.
 func (e Election) AcquireLock(ctx context.Context) (done func(), err error) {
 	if err := e.ensureLeaseExists(ctx); err != nil {
 		return func() {}, err

@@ -68,8 +68,8 @@ func (p *Publisher) Run(ctx context.Context) error {
 	})
 }
 
-// delayAfter returns how long to wait after an error. It is longer for errors that need an administrator, as when the
-// chart is older than the controller.
+// delayAfter returns how long to wait after an error. It is longer for errors that need an administrator, such as a
+// missing permission or a deleted ConfigMap.
 func delayAfter(err error) time.Duration {
 	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) || errors.Is(err, nodelist.ErrTooLarge) {
 		return nodelist.RenewInterval
