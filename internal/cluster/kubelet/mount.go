@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -33,17 +32,6 @@ type podVolumes struct {
 // sync sets up the pod's volumes, and refreshes them when they are due. stale forces a refresh; it means that a
 // ConfigMap or Secret of the pod has changed.
 func (v *podVolumes) sync(ctx context.Context, pod *v1.Pod, observed *kubecontainer.PodStatus, stale bool) error {
-	// Earlier versions of minato kept Secrets on disk. They can only move to tmpfs while no container uses them.
-	if !slices.ContainsFunc(observed.ContainerStatuses, mayBeRunning) {
-		removed, err := v.RemoveSecretsOnDisk(pod)
-		if removed {
-			v.mounted = nil // forces the setup below
-		}
-		if err != nil {
-			return err
-		}
-	}
-
 	// Refresh the volumes if the pod's labels or annotations have changed, because downward API volumes may contain them.
 	podChanged := v.syncedPod == nil ||
 		!maps.Equal(v.syncedPod.Labels, pod.Labels) ||

@@ -116,7 +116,7 @@ func TestSecretsAreNotSwappedOutIfTheKernelCanPreventIt(t *testing.T) {
 	})
 }
 
-func TestASecretOnTheDiskIsUpdatedWhileItsContainerRunsAndThenMoves(t *testing.T) {
+func TestASecretThatAnEarlierReleaseLeftOnTheDiskIsUpdated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, volumes := secretBench(t, v1.RestartPolicyAlways)
 		dir := filepath.Join(volumes, "secret")
@@ -146,7 +146,6 @@ func TestASecretOnTheDiskIsUpdatedWhileItsContainerRunsAndThenMoves(t *testing.T
 		b.within(5*time.Second, "restarted", b.restartedTo(1))
 		config, _ := b.runtime.ContainerConfig("a")
 		b.wantFile(config.Mounts[0].HostPath, "new")
-		b.unmountAll(volumes)
 	})
 }
 

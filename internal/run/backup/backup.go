@@ -85,7 +85,7 @@ func openStore(ctx context.Context, inst instance.Instance) (*store.Store, error
 // WriteObjects writes a backup to w that consists of the instance's configuration and files, and the given objects.
 func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 	objects iter.Seq2[store.Object, error]) error {
-	cfg.Version = cfg.MinStateVersion()
+	cfg.Version = instance.StateVersion
 	header := Header{
 		FormatVersion: formatVersion,
 		Name:          inst.Name,

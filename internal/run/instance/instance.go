@@ -328,8 +328,8 @@ type Config struct {
 	KeepDeadConnections bool `json:"keepDeadConnections,omitempty"`
 }
 
-// StateVersion is the newest version of the state directory's format. It increases whenever older releases can no
-// longer read the state. Version 2 added Node.PodRangeIndex.
+// StateVersion is the version of the state directory's format that this release writes; it reads all earlier ones too.
+// It increases whenever the previous release can no longer read the state. Version 2 added Node.PodRangeIndex.
 const StateVersion = 2
 
 // ErrStateTooNew means that a newer release of minato wrote the state.
@@ -367,7 +367,7 @@ func (i Instance) LoadConfig() (c Config, ok bool, err error) {
 
 // SaveConfig writes the configuration atomically.
 func (i Instance) SaveConfig(c Config) error {
-	c.Version = c.MinStateVersion()
+	c.Version = StateVersion
 	return writeJSON(i.statePath(configFile), c)
 }
 

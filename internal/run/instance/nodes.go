@@ -23,15 +23,6 @@ func (c Config) NodeNames() (names []string) {
 // it.
 func (c Config) podRangeIndex(i int) int { return cmp.Or(c.Nodes[i].PodRangeIndex, i+1) }
 
-// MinStateVersion returns the oldest StateVersion that can represent c. Saving with that version lets older releases
-// keep reading the state whenever possible.
-func (c Config) MinStateVersion() int {
-	if slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.PodRangeIndex != 0 }) {
-		return 2
-	}
-	return 1
-}
-
 // editNodes returns c with edit applied to a copy of its nodes. Every remaining node keeps its pod range.
 func (c Config) editNodes(edit func([]Node) []Node) Config {
 	// A PodRangeIndex of zero depends on the node's position, which the edit may change. Store the actual index first.
@@ -42,13 +33,6 @@ func (c Config) editNodes(edit func([]Node) []Node) Config {
 
 	c.Nodes = edit(nodes)
 	c.NodesChanged = true
-
-	// Reset PodRangeIndex to zero where it equals the node's position, so that older releases can still read the state.
-	for i := range c.Nodes {
-		if c.Nodes[i].PodRangeIndex == i+1 {
-			c.Nodes[i].PodRangeIndex = 0
-		}
-	}
 	return c
 }
 

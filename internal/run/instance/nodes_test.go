@@ -16,14 +16,13 @@ func TestNodesKeepTheirRangesAndFreedOnesAreUsedAgain(t *testing.T) {
 	i, c := temp(t), complete(t, Config{Families: []Family{{}, {IPv6: true}}}, 3)
 	for _, step := range []struct {
 		change, want string // each node with the numbers of its address and its pod range
-		version      int
 	}{
-		{"+", "node1:11:1 node2:12:2 node3:13:3 node4:14:4", 1},
-		{"-node2", "node1:11:1 node3:13:3 node4:14:4", 2},
-		{"-node1", "node3:13:3 node4:14:4", 2},
-		{"+edge", "edge:11:1 node3:13:3 node4:14:4", 2},
-		{"+", "edge:11:1 node1:12:2 node3:13:3 node4:14:4", 1},
-		{"-node4", "edge:11:1 node1:12:2 node3:13:3", 1},
+		{"+", "node1:11:1 node2:12:2 node3:13:3 node4:14:4"},
+		{"-node2", "node1:11:1 node3:13:3 node4:14:4"},
+		{"-node1", "node3:13:3 node4:14:4"},
+		{"+edge", "edge:11:1 node3:13:3 node4:14:4"},
+		{"+", "edge:11:1 node1:12:2 node3:13:3 node4:14:4"},
+		{"-node4", "edge:11:1 node1:12:2 node3:13:3"},
 	} {
 		var err error
 		before, shared := fmt.Sprint(c.Nodes), c.Nodes
@@ -48,12 +47,32 @@ func TestNodesKeepTheirRangesAndFreedOnesAreUsedAgain(t *testing.T) {
 				t.Errorf("after %s, %s has %s, want %s", step.change, n.Name, have, want)
 			}
 		}
-		if strings.Join(got, " ") != step.want || c.Version != step.version || !c.NodesChanged {
-			t.Errorf("after %s: %v in version %d, want %s in %d", step.change, got, c.Version, step.want, step.version)
+		if strings.Join(got, " ") != step.want || c.Version != StateVersion || !c.NodesChanged {
+			t.Errorf("after %s: %v in version %d, want %s in %d", step.change, got, c.Version, step.want, StateVersion)
 		}
 		if fmt.Sprint(shared) != before {
 			t.Errorf("%s has changed the former configuration", step.change)
 		}
+	}
+}
+
+// Version 1 has no pod ranges: the position of a node decides.
+func TestTheNodesOfStateVersion1KeepTheirRanges(t *testing.T) {
+	i, old := temp(t), complete(t, Config{}, 3)
+	old.Version = 1
+	if err := writeJSON(i.statePath(configFile), old); err != nil {
+		t.Fatal(err)
+	}
+
+	c, _, err := i.LoadConfig()
+	if err == nil {
+		c, err = c.WithoutNode("node1")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := fmt.Sprint(c.NodePodCIDRs(0), c.NodePodCIDRs(1)); got != "[10.244.2.0/24] [10.244.3.0/24]" {
+		t.Errorf("node2 and node3 have the pod ranges %s", got)
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/version"
 )
 
-// etcd 3.6 refuses to start with a later version in its files. `make test-upgrade` asks the earlier releases themselves.
+// The etcd in minato 0.7 calls itself 3.6, and refuses to start with a later version in its files.
 func TestTheFilesKeepTheVersionOfEarlierReleases(t *testing.T) {
 	s := start(t, t.TempDir())
 	defer s.Stop()

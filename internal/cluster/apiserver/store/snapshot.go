@@ -7,16 +7,12 @@ import (
 	"path/filepath"
 
 	bolt "go.etcd.io/bbolt"
-	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
-
-	"minato/internal/sys/atomicfile"
 )
 
 // maxRedundantLogBytes limits how much of the WAL etcd may load at startup although the database already contains it.
@@ -33,11 +29,10 @@ const maxRedundantLogEntries = 20
 // writeSnapshot adds a snapshot at log entry savedIndex to the files of a stopped etcd. This saves memory, because at
 // startup etcd loads only the entries after the newest snapshot.
 //
-// It is safe against a power cut. It deletes no entry, and writes in the same order as etcd: the database, the snapshot
-// file, and then the WAL record. At worst it leaves a stray file or an unfinished record, which etcd ignores.
+// It is safe against a power cut. It deletes no entry, and writes in the same order as etcd: the database, and then
+// the WAL record. At worst it leaves an unfinished record, which etcd ignores. etcd 3.7 reads no .snap file.
 func writeSnapshot(dataDir string, savedIndex uint64, logged logSummary, log *zap.Logger) error {
-	dir := filepath.Join(dataDir, "member", "snap")
-	members, err := readMembersAndSync(filepath.Join(dir, "db"))
+	members, err := readMembersAndSync(filepath.Join(dataDir, "member", "snap", "db"))
 	if err != nil {
 		return err
 	}
@@ -45,18 +40,6 @@ func writeSnapshot(dataDir string, savedIndex uint64, logged logSummary, log *za
 	var voters raftpb.ConfState
 	for _, m := range members {
 		voters.Voters = append(voters.Voters, uint64(m.ID))
-	}
-
-	// Only etcd 3.6 reads this file, after a downgrade to an earlier minato release.
-	err = snap.New(log, dir).SaveSnap(&raftpb.Snapshot{
-		Data:     etcdserver.GetMembershipInfoInV2Format(log, membership.NewClusterFromMembers(log, 0, members)),
-		Metadata: &raftpb.SnapshotMetadata{Index: &savedIndex, Term: &logged.savedTerm, ConfState: &voters},
-	})
-	if err != nil {
-		return err
-	}
-	if err := atomicfile.SyncDir(dir); err != nil {
-		return err
 	}
 
 	walDir := filepath.Join(dataDir, "member", "wal")

@@ -180,9 +180,9 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 	}
 }
 
-// pinStorageVersion keeps etcd's files in the 3.6 format that minato's first releases used. etcd has no setting for
-// this: it upgrades the files to the version of its oldest member. So the only member claims to be version 3.6. See
-// docs/design/decisions/0013-store-format.md.
+// pinStorageVersion keeps etcd's files in the 3.6 format, because minato 0.7 refuses a later one after a rollback. etcd
+// has no setting for this: it upgrades the files to the version of its oldest member. So the only member claims to be
+// version 3.6. See docs/design/decisions/0013-store-format.md.
 var pinStorageVersion = sync.OnceFunc(func() { version.Version = version.V3_6.String() })
 
 func etcdConfig(cfg Config, f *fatalErrorHook) *embed.Config {

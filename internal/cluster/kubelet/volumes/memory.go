@@ -60,30 +60,6 @@ func (v Volumes) mountSecretDir(pod *v1.Pod, dir string) error {
 	return mountTmpfs(dir, 0o755, v.memoryLimit(pod, &v1.EmptyDirVolumeSource{}))
 }
 
-// RemoveSecretsOnDisk removes the pod's volumes that belong in memory but are on disk, and reports whether there were
-// any. The pod must have no running containers. The next Sync recreates the volumes on tmpfs.
-func (v Volumes) RemoveSecretsOnDisk(pod *v1.Pod) (removed bool, err error) {
-	for i := range pod.Spec.Volumes {
-		spec := &pod.Spec.Volumes[i]
-		if !needsTmpfs(spec) {
-			continue
-		}
-
-		mounted, err := mountinfo.Mounted(v.Path(pod, spec))
-		if mounted || errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		if err == nil { // the directory exists but is no mount point, so it is on disk
-			removed = true
-			err = v.removeVolume(pod.UID, spec.Name)
-		}
-		if err != nil {
-			return removed, fmt.Errorf("move volume %s into memory: %w", spec.Name, err)
-		}
-	}
-	return removed, nil
-}
-
 // mountTmpfs mounts a tmpfs at dir. It disables swapping for the mount if the kernel supports that (Linux 6.4 and
 // later).
 func mountTmpfs(dir string, mode fs.FileMode, size int64) error {
