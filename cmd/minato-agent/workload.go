@@ -95,7 +95,7 @@ func runWorkload(ctx context.Context, fs *flag.FlagSet, cfg agent.Config) error 
 	}
 
 	pod.MetricsAddrs = metricsAddrs
-	if pod.DNS != nil && givenFlags(fs)["state-dir"] { // only if given: older manifests mount no writable directory
+	if pod.DNS != nil && givenFlags(fs)["state-dir"] { // only if given: a pod may have no writable directory
 		pod.DNS.NamesFile = filepath.Join(cfg.StateDir, "names")
 	}
 	return workload.Run(ctx, pod)

@@ -15,9 +15,6 @@ type Parameters struct {
 }
 
 // InternalParameter is the parameter that gives a Gateway only a ClusterIP.
-//
-// Older releases do not know it, but they reject any parameter that starts with "block-". The name thus makes them stop
-// serving the Gateway, instead of exposing it through a load balancer.
 const InternalParameter = "block-external-access"
 
 // IsInternal reports whether the Gateway's parameters request only a ClusterIP. g may be nil.

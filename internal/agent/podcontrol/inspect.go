@@ -21,7 +21,7 @@ import (
 func (s *Server) handleInspect(_ context.Context, subject string, params url.Values, w io.Writer) error {
 	out := json.NewEncoder(w)
 	if subject == report.InspectPools {
-		return out.Encode(s.process.Load().poolConfig(params.Has("bgp")))
+		return out.Encode(s.process.Load().poolConfig())
 	}
 	if subject == report.InspectConnections {
 		conns, err := s.process.Load().listConnections(params.Get("port"))
@@ -82,19 +82,16 @@ func parseFrontendParams(params url.Values) (f explain.Frontend, client netip.Ad
 }
 
 // poolConfig returns the load balancer pools for the CLI. It returns nil if any pool comes from an IPAddressPool
-// object, because the CLI reads those from the API. Without includeBGP, it also returns nil if any pool has Advertised
-// set.
-func (p *Process) poolConfig(includeBGP bool) *report.Pools {
+// object, because the CLI reads those from the API.
+func (p *Process) poolConfig() *report.Pools {
 	if p.Node == nil {
 		return nil
 	}
 
 	s := p.Node.Snapshot()
-	withheld := func(p model.Pool) bool {
-		return p.Object.Kind == "IPAddressPool" || (p.RestrictedByAdvertisements && !includeBGP)
-	}
+	isFromObject := func(p model.Pool) bool { return p.Object.Kind == "IPAddressPool" }
 	lb := s.LoadBalancing
-	if lb == nil || len(lb.Pools) == 0 || slices.ContainsFunc(lb.Pools, withheld) {
+	if lb == nil || len(lb.Pools) == 0 || slices.ContainsFunc(lb.Pools, isFromObject) {
 		return nil
 	}
 

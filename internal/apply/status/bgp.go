@@ -3,7 +3,6 @@ package status
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -23,12 +22,6 @@ type BGPSession struct {
 	// LacksFamily is true if some routes cannot be advertised because the peer has not enabled their IP family. Any other
 	// BGP speaker would have the same problem.
 	LacksFamily bool `json:"lacksFamily,omitempty"`
-}
-
-// PeerLacksFamily returns LacksFamily. Old agents (up to commit cd7b7bf5) do not set that field, so it also looks for
-// their message in Reason.
-func (s BGPSession) PeerLacksFamily() bool {
-	return s.LacksFamily || strings.Contains(s.Reason, "the peer has not enabled this family for the node")
 }
 
 // SetBGPSessionSource registers the function that returns the BGP sessions of a node. The function runs with the Board

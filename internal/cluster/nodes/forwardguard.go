@@ -22,8 +22,7 @@ import (
 // up; see forwardguard_routing.go.
 
 const (
-	// forwardingGuardTable starts with "minato-", so that older releases mistake it for the table of a running instance
-	// and leave forwarding on. No real instance can have this name, because of the underscore.
+	// forwardingGuardTable cannot be the table of an instance, because the name of an instance has no underscore.
 	forwardingGuardTable = "minato-ip_forward"
 
 	// The guard table stores stateBeforeForwarding in a set and a chain, because it does not fit into the table's comment.

@@ -37,7 +37,7 @@ func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 		// The plan does not announce the address at all.
 		case a.Reason != 0:
 			row.Reason = a.Reason.String()
-		case !a.UsesLayer2(): // BGP only: copy the state for older CLIs, which do not read row.BGP
+		case !a.UsesLayer2(): // BGP only: Announced and Reason describe the BGP state
 			row.Announced = row.BGP.Reason == ""
 			row.Reason = row.BGP.Reason
 		case a.Node == "":

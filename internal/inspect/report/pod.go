@@ -192,8 +192,7 @@ const (
 )
 
 // InspectPools names the request for an agent's Pools. The answer is null unless the pools come from a ConfigMap, whose
-// location only the agents know. BGP pools are included only with the parameter "bgp", because older CLIs would misread
-// them.
+// location only the agents know. Agents of 0.7 include BGP pools only with the parameter "bgp".
 const InspectPools = "pools"
 
 // Pools is the load balancer configuration that an agent uses.

@@ -214,11 +214,7 @@ func (s *Session) readPods(ctx context.Context, phase runPhase, waited time.Dura
 
 // stuckReason returns why a pod will not become ready on its own, or "" if it still may.
 func stuckReason(pod *corev1.Pod) string {
-	t := kube.DiagnosePod(pod)
-	switch {
-	case t.ExitCode == 2: // unknown flag
-		return "the image " + pod.Spec.Containers[0].Image + " is too old for probes; name a newer one with --image"
-	case t.IsStuck:
+	if t := kube.DiagnosePod(pod); t.IsStuck {
 		return t.Message
 	}
 	return ""

@@ -31,10 +31,10 @@ func TestAPodThatCannotStartSaysWhy(t *testing.T) {
 	for want, status := range map[string]corev1.ContainerStatus{
 		"":                        {State: waiting("ContainerCreating")},
 		"(ErrImagePull): details": {State: waiting("ErrImagePull")},
-		"agent:old is too old":    {State: waiting("CrashLoopBackOff"), LastTerminationState: ended(2)},
+		"code 2: port in use":     {State: waiting("CrashLoopBackOff"), LastTerminationState: ended(2)},
 		"code 1: port in use":     {State: ended(1)},
 	} {
-		pod := newPod("client-0", "n1", image{name: "agent:old"})
+		pod := newPod("client-0", "n1", image{name: "agent:1"})
 		pod.Status.ContainerStatuses = []corev1.ContainerStatus{status}
 		if got := stuckReason(pod); !strings.Contains(got, want) || (got == "") != (want == "") {
 			t.Errorf("got %q, want %q", got, want)

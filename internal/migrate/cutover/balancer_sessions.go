@@ -226,7 +226,7 @@ func (b *lbMigration) checkMinatoSessions(ctx context.Context, node string, peer
 // lacksRoutes reports whether a peer has received fewer routes than planned. A peer that has not enabled IPv4 or IPv6
 // can never receive all routes, not even from MetalLB, so for such a peer one route is enough.
 func lacksRoutes(s status.BGPSession, planned int) bool {
-	return s.Routes < planned && (s.Routes == 0 || !s.PeerLacksFamily())
+	return s.Routes < planned && (s.Routes == 0 || !s.LacksFamily)
 }
 
 // establishedSessions returns the agent's session with each of the peers, or an error if one is not up.

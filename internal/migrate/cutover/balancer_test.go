@@ -81,14 +81,13 @@ func TestOnlyAFamilyThatThePeerLacksExcusesMissingRoutes(t *testing.T) {
 	if lacksRoutes(status.BGPSession{Routes: 1, LacksFamily: true, Reason: "any words"}, 2) {
 		t.Error("the field does not count")
 	}
-	for reason, want := range map[string]bool{
-		"": true,
-		"IPv6 routes are not sent: the link has no address":                           true,
-		"the peer does not offer graceful restart":                                    true,
-		"IPv6 routes are not sent: the peer has not enabled this family for the node": false,
+	for _, reason := range []string{
+		"",
+		"IPv6 routes are not sent: the link has no address",
+		"the peer does not offer graceful restart",
 	} {
-		if got := lacksRoutes(status.BGPSession{Routes: 1, Reason: reason}, 2); got != want {
-			t.Errorf("with the reason %q, it is %t that routes are lacking", reason, got)
+		if !lacksRoutes(status.BGPSession{Routes: 1, Reason: reason}, 2) {
+			t.Errorf("the reason %q excuses the missing routes", reason)
 		}
 	}
 }

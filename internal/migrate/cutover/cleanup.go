@@ -18,14 +18,9 @@ import (
 	"minato/internal/source/kube"
 )
 
-// usageExitCode is the exit code of minato-agent when it is given an unknown flag.
-const usageExitCode = 2
-
 // xtablesLockPath is the lock file of iptables-legacy. Every writer must hold it, because a write replaces a whole
 // table.
 const xtablesLockPath = "/run/xtables.lock"
-
-var errOldImage = errors.New("the image does not know this flag; update minato, or name a newer image with --image")
 
 var errImagePull = errors.New("the node cannot pull the image; name another one with --image")
 
@@ -126,18 +121,13 @@ func (c *ruleCleaner) runCleanupPod(ctx context.Context, node, flag string) erro
 	})
 }
 
-// podFailureError returns the reason why a cleanup pod failed. It returns errOldImage if the flag was not recognized.
+// podFailureError returns the reason why a cleanup pod failed.
 func podFailureError(pod *corev1.Pod) error {
 	reason := pod.Status.Message
 	for _, status := range pod.Status.ContainerStatuses {
-		terminated := status.State.Terminated
-		if terminated == nil {
-			continue
+		if terminated := status.State.Terminated; terminated != nil {
+			reason = cmp.Or(strings.TrimSpace(terminated.Message), terminated.Reason)
 		}
-		if terminated.ExitCode == usageExitCode {
-			return errOldImage
-		}
-		reason = cmp.Or(strings.TrimSpace(terminated.Message), terminated.Reason)
 	}
 	return fmt.Errorf("the pod failed: %s", reason)
 }

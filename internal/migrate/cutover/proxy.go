@@ -349,9 +349,5 @@ func (p *proxyWorkload) awaitServing(ctx context.Context, node string) error {
 		return nil
 	}
 
-	err := p.cleaner.runCleanupPod(ctx, node, "--await-kube-proxy")
-	if errors.Is(err, errOldImage) {
-		return nil
-	}
-	return err
+	return p.cleaner.runCleanupPod(ctx, node, "--await-kube-proxy")
 }

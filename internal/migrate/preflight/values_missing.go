@@ -34,14 +34,6 @@ func missingChartValues(c *Cluster) (faults []report.Fault) {
 		addFault("the cluster's domain is "+domain+", and minato's pods assume another one", "clusterDomain="+domain)
 	}
 
-	if c.MinatoServesDNS() && !receivesQueries(c.MinatoDNS()) {
-		faults = append(faults, report.Fault{
-			Text: "the DNS pods have set the label " + model.DNSSelector + " on themselves, so " +
-				"a rollback to an older release would leave the cluster without DNS",
-			Advice: "run `" + MigrateCommand("switch", []Component{DNS}, nil) + "`, or set dns.serve=true in the chart's values",
-		})
-	}
-
 	usesDefaultHealthPort := len(c.Agents()) > 0 && c.effectiveAgentSetting("health-port") == ""
 	if usesDefaultHealthPort && slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumHoldsHealthPort) {
 		addFault("Cilium uses port 10256, so the probes of the agents fail",

@@ -52,7 +52,6 @@ type Report struct {
 // Reports is what all processes of a cluster have seen.
 type Reports struct {
 	Reports []Report
-	// Unwatched says whose reports are missing, and why. An example is "pod minato/minato-dns-x: it is too old to report
-	// failed names".
+	// Unwatched says whose reports are missing, and why. An example is "pod minato/minato-dns-x: no answer within 15s".
 	Unwatched []string
 }

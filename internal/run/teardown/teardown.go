@@ -54,8 +54,7 @@ func DownInProcess(
 			defer release()
 			_ = stopPods(ctx, inst, grace, p) // the second stopPods call below reports any lasting error
 		} else if ctx.Err() == nil && !errors.Is(err, controlsocket.ErrNotRunning) {
-			p.Printf("  warning: minato is too slow or too old to serve while the pods stop, " +
-				"so they stop without DNS and the API")
+			p.Printf("  warning: minato is too slow to serve while the pods stop, so they stop without DNS and the API")
 		}
 	}
 

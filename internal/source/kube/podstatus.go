@@ -16,10 +16,9 @@ import (
 
 // NotReadyCause says why a pod is not ready. It is zero if the pod is ready, or if its status gives no reason.
 type NotReadyCause struct {
-	Message  string
-	Reason   string // one word, as `kubectl get pods` shows it; may be empty
-	IsStuck  bool   // the pod is scheduled, but has failed or exited rather than starting slowly
-	ExitCode int32  // from the container's last run
+	Message string
+	Reason  string // one word, as `kubectl get pods` shows it; may be empty
+	IsStuck bool   // the pod is scheduled, but has failed or exited rather than starting slowly
 }
 
 // imagePullReasons are the reasons that the kubelet reports when it cannot get an image.
@@ -46,10 +45,9 @@ func DiagnosePod(pod *corev1.Pod) NotReadyCause {
 	case status.Phase == corev1.PodFailed:
 		summary := cmp.Or(status.Reason, containerCause.Message)
 		return NotReadyCause{
-			Message:  "it has failed" + detailSuffix(summary) + detailSuffix(status.Message),
-			Reason:   status.Reason,
-			IsStuck:  true,
-			ExitCode: containerCause.ExitCode,
+			Message: "it has failed" + detailSuffix(summary) + detailSuffix(status.Message),
+			Reason:  status.Reason,
+			IsStuck: true,
 		}
 	}
 
@@ -102,10 +100,9 @@ func diagnoseContainer(pod *corev1.Pod, status corev1.ContainerStatus) NotReadyC
 	case waiting != nil && lastExit != nil:
 		detail := detailSuffix(lastExit.Message)
 		return NotReadyCause{
-			Message:  fmt.Sprintf("waits (%s) after it ended with exit code %d%s", waiting.Reason, lastExit.ExitCode, detail),
-			Reason:   waiting.Reason,
-			IsStuck:  true,
-			ExitCode: lastExit.ExitCode,
+			Message: fmt.Sprintf("waits (%s) after it ended with exit code %d%s", waiting.Reason, lastExit.ExitCode, detail),
+			Reason:  waiting.Reason,
+			IsStuck: true,
 		}
 	case waiting != nil:
 		return NotReadyCause{
@@ -116,10 +113,9 @@ func diagnoseContainer(pod *corev1.Pod, status corev1.ContainerStatus) NotReadyC
 	case terminated != nil:
 		detail := detailSuffix(cmp.Or(terminated.Message, terminated.Reason))
 		return NotReadyCause{
-			Message:  fmt.Sprintf("has ended with exit code %d%s", terminated.ExitCode, detail),
-			Reason:   terminated.Reason,
-			IsStuck:  terminated.ExitCode != 0,
-			ExitCode: terminated.ExitCode,
+			Message: fmt.Sprintf("has ended with exit code %d%s", terminated.ExitCode, detail),
+			Reason:  terminated.Reason,
+			IsStuck: terminated.ExitCode != 0,
 		}
 	}
 

@@ -39,7 +39,7 @@ import (
 const (
 	LeaseName           = "minato-nodes"
 	DeadNodesAnnotation = "minato.io/silent-nodes"
-	// VerdictsAnnotation holds the verdicts of observers, as JSON. Earlier releases neither read nor change it.
+	// VerdictsAnnotation holds the verdicts of observers, as JSON.
 	VerdictsAnnotation = "minato.io/verdicts"
 )
 

@@ -39,9 +39,6 @@ func (b Backend) serveProbe(w http.ResponseWriter, r *http.Request) {
 // It may write the calculated result to out and still return an error.
 func (c *Client) Probe(ctx context.Context, q url.Values, notify func(string), out io.Writer) (exit int, err error) {
 	res, err := c.do(ctx, http.MethodPost, "/probe", q, nil)
-	if err != nil && strings.HasPrefix(err.Error(), "404 ") { // net/http's "404 page not found": the route is missing
-		return 0, errors.New("the running instance is too old for --probe; update it with `sudo minato up --replace`")
-	}
 	if err != nil {
 		return 0, err
 	}

@@ -34,7 +34,7 @@ func (c Client) Ports(ctx context.Context, t Target) (ports []Port, err error) {
 	if err != nil {
 		if c.lacksSubresource(ctx) {
 			return nil, errors.New("this cluster has no " + Subresource + ", which only `minato up` serves; use " +
-				"`kubectl port-forward`, or upgrade the instance")
+				"`kubectl port-forward`")
 		}
 		return nil, err
 	}

@@ -278,10 +278,6 @@ func (a *Applier) deleteOrphanedElements() error {
 func (a *Applier) deleteStaleFlows(next *model.Snapshot) {
 	hasFrontend := func(k nftables.Key) bool {
 		_, ok := a.lookupLocked(k)
-		if !ok && slices.Contains(next.Node.Addrs, k.Addr) {
-			// Older minato versions stored a NodePort under each node address. It may still exist, now under 0.0.0.0 or ::.
-			_, ok = a.lookupLocked(k.WithUnspecifiedAddr())
-		}
 		return ok
 	}
 
