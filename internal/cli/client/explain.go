@@ -108,7 +108,7 @@ func explainCommand(o *Options) *cobra.Command {
 	c.Flags().StringVarP(&q.Namespace, "namespace", "n", "",
 		`namespace for names without one (default: the context's namespace, or "default")`)
 	e.probe.addFlags(c)
-	e.text.addVerboseFlag(c, "on a terminal, show every step in full; with --all, list what was not checked")
+	e.text.addVerboseFlag(c, "show every step in full; with --all, list what was not checked")
 	o.AddTargetFlags(c, &e.target, "explain")
 	AddOutputFlag(c, &e.output, "text", "json", "yaml", outputSARIF, outputGitHub, outputMarkdown)
 	return c

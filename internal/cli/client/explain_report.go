@@ -22,8 +22,8 @@ const (
 	outputMarkdown = "markdown"
 )
 
-// checkInstance runs `explain --all` against the running instance. It requests JSON and formats the report locally, so
-// that all flags work with an instance of any release.
+// checkInstance runs `explain --all` against the running instance. It requests JSON and formats the report locally,
+// because only the CLI knows --ignore and the formats for CI systems.
 func (e *explainFlags) checkInstance(c *cobra.Command, o *Options) error {
 	instance, err := o.Client()
 	if err != nil {

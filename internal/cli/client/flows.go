@@ -3,7 +3,6 @@ package client
 import (
 	"errors"
 	"fmt"
-	"io"
 	"net/url"
 	"strings"
 
@@ -11,7 +10,6 @@ import (
 
 	"minato/internal/inspect/installed"
 	"minato/internal/sys/controlsocket"
-	"minato/internal/text/layout"
 )
 
 func flowsCommand(o *Options) *cobra.Command {
@@ -22,12 +20,12 @@ func flowsCommand(o *Options) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "flows [svc/NAME|NAMESPACE/NAME]",
 		Short: "Show live connections to Services, and why they go to their backends",
-		Long: "Reads the connection tracking table of every node. On a terminal, it prints one row for each client\n" +
-			"workload, Service and outcome, failures first. This summary also counts the recent HTTP requests of Ingresses\n" +
-			"and routes, and the DNS lookups of Services that do not exist.\n\n" +
-			"With -v or --watch, and in a pipe, it lists single connections: LEFT is how long the kernel remembers the\n" +
-			"connection without another packet, and REASON says why it goes to its backend. With -o json, each line is one\n" +
-			"JSON object.",
+		Long: "Reads the connection tracking table of every node, and prints one row for each client workload, Service\n" +
+			"and outcome, failures first. This summary also counts the recent HTTP requests of Ingresses and routes, and\n" +
+			"the DNS lookups of Services that do not exist.\n\n" +
+			"With -v or --watch, it lists single connections: LEFT is how long the kernel remembers the connection\n" +
+			"without another packet, and REASON says why it goes to its backend. With -o json, each line is one JSON\n" +
+			"object.",
 		Example: "  minato flows svc/nginx\n  minato flows --watch -o json\n  minato flows --l7 -o json\n" +
 			"  minato flows svc/nginx --context production",
 		Args: cobra.MaximumNArgs(1),
@@ -68,35 +66,18 @@ func flowsCommand(o *Options) *cobra.Command {
 			if l7 {
 				q.Set("l7", "true")
 			}
-			if err := cluster.printResponse(c.Context(), "/flows", q, c.OutOrStdout()); err != nil {
-				return err
-			}
-
-			isSummary := text.IsCompact() && !watch
-			if l7 || isSummary {
-				warnIfConnectionsOnly(c, &cluster, text.Width)
-			}
-			return nil
+			return cluster.printResponse(c.Context(), "/flows", q, c.OutOrStdout())
 		},
 	}
 
 	c.Flags().StringVar(&node, "node", "", "show only this node (default: all nodes)")
 	c.Flags().StringVarP(&namespace, "namespace", "n", "",
-		"namespace of svc/NAME (default \"default\"); without a Service, summarize only this namespace")
+		"namespace of svc/NAME (default \"default\"); without a Service, the text has only the traffic from or to it")
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running, and print connections as they open and close")
 	c.Flags().BoolVar(&l7, "l7", false,
-		"also list HTTP requests and failed DNS names with -v, in a pipe and in JSON; not with --watch")
-	text.addVerboseFlag(c, "on a terminal, list single connections instead of a summary")
+		"also list HTTP requests and failed DNS names with -v and in JSON; not with --watch")
+	text.addVerboseFlag(c, "list single connections instead of a summary")
 	o.AddInstallationFlags(c, &cluster)
 	addDefaultOutputFlag(c, &output)
 	return c
-}
-
-// warnIfConnectionsOnly warns if the instance runs an older release, which lists only connections and ignores --l7.
-func warnIfConnectionsOnly(c *cobra.Command, cluster *Installation, width int) {
-	err := cluster.printResponse(c.Context(), controlsocket.ObservedPath, nil, io.Discard)
-	if errors.Is(err, controlsocket.ErrNotFound) {
-		const text = "the running minato is too old to report requests and failed names; upgrade it"
-		fmt.Fprintln(c.ErrOrStderr(), layout.Wrap("not watched: ", text, width))
-	}
 }

@@ -11,8 +11,8 @@ import (
 	"minato/test/kit/podapi"
 )
 
-// runFlows runs `minato flows` against an instance, which has these responses besides its nodes and connections.
-func runFlows(t *testing.T, more map[string]string, args ...string) (stdout, stderr string, err error) {
+// runFlows runs `minato flows` against an instance with one node.
+func runFlows(t *testing.T, args ...string) (stdout, stderr string, err error) {
 	instance := http.NewServeMux()
 	instance.HandleFunc("/minato/nodes", func(w http.ResponseWriter, _ *http.Request) {
 		io.WriteString(w, `[{"name":"node1"}]`)
@@ -20,9 +20,6 @@ func runFlows(t *testing.T, more map[string]string, args ...string) (stdout, std
 	instance.HandleFunc("/minato/flows", func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "connections, l7=%s\n", r.URL.Query().Get("l7"))
 	})
-	for path, body := range more {
-		instance.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, body) })
-	}
 
 	var out, errs strings.Builder
 	root := NewRoot(new(Options))
@@ -33,25 +30,20 @@ func runFlows(t *testing.T, more map[string]string, args ...string) (stdout, std
 	return out.String(), errs.String(), err
 }
 
-func TestFlowsWarnsIfAnOldInstanceIgnoresL7(t *testing.T) {
-	stdout, stderr, err := runFlows(t, nil, "--l7")
-	if err != nil || stdout != "connections, l7=true\n" || !strings.Contains(stderr, "too old to report requests") {
-		t.Errorf("an old instance: %q, %q, %v", stdout, stderr, err)
+func TestFlowsPassesL7ToTheInstance(t *testing.T) {
+	stdout, stderr, err := runFlows(t, "--l7")
+	if err != nil || stdout != "connections, l7=true\n" || stderr != "" {
+		t.Errorf("with the flag: %q, %q, %v", stdout, stderr, err)
 	}
 
-	stdout, stderr, err = runFlows(t, nil)
+	stdout, stderr, err = runFlows(t)
 	if err != nil || stdout != "connections, l7=\n" || stderr != "" {
 		t.Errorf("without the flag: %q, %q, %v", stdout, stderr, err)
-	}
-
-	stdout, stderr, err = runFlows(t, map[string]string{"/minato/observed": "[]"}, "--l7")
-	if err != nil || stdout != "connections, l7=true\n" || stderr != "" {
-		t.Errorf("a new instance: %q, %q, %v", stdout, stderr, err)
 	}
 }
 
 func TestFlowsRejectsL7WithWatch(t *testing.T) {
-	stdout, _, err := runFlows(t, nil, "--l7", "--watch")
+	stdout, _, err := runFlows(t, "--l7", "--watch")
 	if exit, ok := errors.AsType[*ExitError](err); !ok || exit.Code != ExitUsage || stdout != "" {
 		t.Errorf("got %q, %v", stdout, err)
 	}

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -82,7 +81,7 @@ func showCommand(o *Options) *cobra.Command {
 	c.Flags().StringVarP(&namespace, "namespace", "n", "",
 		"show only this namespace (default: all namespaces, and \"default\" for svc/NAME)")
 	c.Flags().StringVar(&pod, "pod", "", "in a cluster, the minato pod to query, such as one of another IngressClass")
-	text.addVerboseFlag(c, "on a terminal, print the full text that a pipe gets instead of a table")
+	text.addVerboseFlag(c, "print the full text instead of a table")
 	o.AddInstallationFlags(c, &cluster)
 	addDefaultOutputFlag(c, &output)
 	return c
@@ -105,8 +104,7 @@ func parseShowArgs(args []string) (view, selector string) {
 // it chooses the node itself, and names it.
 func showInstanceView(c *cobra.Command, client *controlsocket.Client, view string, q controlsocket.Query) error {
 	var nodes []controlsocket.Node
-	nodeGiven := q.Node != ""
-	if view == "connections" && !nodeGiven {
+	if view == "connections" && q.Node == "" {
 		var err error
 		nodes, err = client.Nodes(c.Context())
 		if err != nil {
@@ -120,9 +118,6 @@ func showInstanceView(c *cobra.Command, client *controlsocket.Client, view strin
 	}
 
 	err := copyResponse(c.Context(), client, "/show/"+url.PathEscape(view), q.ShowParams(), c.OutOrStdout())
-	if _, ok := q.SelectedNamespace(); ok && !nodeGiven && errors.Is(err, controlsocket.ErrNotFound) {
-		return errors.New("the running minato is too old to show one namespace; upgrade it, name a Service, or leave out -n")
-	}
 	if err == nil && len(nodes) > 1 {
 		fmt.Fprintf(c.ErrOrStderr(), "minato: these are only the connections of %s; choose another node with --node\n",
 			q.Node)

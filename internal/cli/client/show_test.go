@@ -37,9 +37,6 @@ func fakeInstance(t *testing.T) *controlsocket.Client {
 			return []controlsocket.Node{{Name: "node1", Condition: "killed"}, {Name: "node2"}, {Name: "node3"}}, nil
 		},
 		Show: func(_ context.Context, _ string, q controlsocket.Query, w io.Writer) error {
-			if q.Selector != "" { // like an older release, which knows no selector for a namespace
-				return fmt.Errorf("there is no Service %s: %w", q.Selector, controlsocket.ErrNotFound)
-			}
 			_, err := fmt.Fprintf(w, "node=%s namespace=%s width=%d", q.Node, q.Namespace, q.TerminalWidth)
 			return err
 		},
@@ -70,21 +67,6 @@ func TestShowConnectionsNamesTheNodeThatItChose(t *testing.T) {
 		err := showInstanceView(c, client, tt.view, controlsocket.Query{Node: tt.node, Namespace: "shop", TerminalWidth: 80})
 		if err != nil || out.String() != "node="+tt.asked+" namespace=shop width=80" || notes.String() != tt.note {
 			t.Errorf("%+v: %v, %q, %q", tt, err, &out, &notes)
-		}
-	}
-}
-
-func TestShowTellsAnOlderInstanceFromAMissingService(t *testing.T) {
-	var namespace controlsocket.Query
-	namespace.SelectNamespace("shop")
-	for want, q := range map[string]controlsocket.Query{
-		"too old to show one namespace": namespace,
-		"there is no Service shop/":     {Selector: "shop/"},
-	} {
-		c := &cobra.Command{}
-		c.SetContext(t.Context())
-		if err := showInstanceView(c, fakeInstance(t), "services", q); !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("%+v: the error is %v, want %q", q, err, want)
 		}
 	}
 }

@@ -18,8 +18,7 @@ func statusCommand(o *Options) *cobra.Command {
 		Use:   "status",
 		Short: "Show the state of every component on every node",
 		Args:  cobra.NoArgs,
-		Long: "On a terminal, it prints a summary with the problems first. With -v or in a pipe,\n" +
-			"it prints the full tables.\n" +
+		Long: "Prints a summary with the problems first. With -v, it prints the full tables.\n" +
 			"Every change to a Service creates a new revision. APPLIED is the last revision that a component has applied,\n" +
 			"LAG is how many revisions it is behind and for how long, and SINCE is the age of its state.\n" +
 			"Exit code 0: healthy; 1: a component fails or has been behind for more than 10 s, a node is stopped or\n" +
@@ -61,7 +60,7 @@ func statusCommand(o *Options) *cobra.Command {
 
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running, and print the status again after every change")
 	c.Flags().StringVar(&node, "node", "", "in a cluster, query only the pods on this node")
-	text.addVerboseFlag(c, "on a terminal, show the full tables, as in piped output")
+	text.addVerboseFlag(c, "show the full tables instead of a summary")
 	o.AddInstallationFlags(c, &cluster)
 	addDefaultOutputFlag(c, &output)
 	return c

@@ -16,7 +16,8 @@ import (
 	"minato/internal/text/layout"
 )
 
-// textOutput formats the text output of a command for a terminal or a pipe.
+// textOutput formats the text output of a command. A pipe gets the same text as a terminal, without colors and
+// line wrapping.
 type textOutput struct{ layout.Layout }
 
 func (t *textOutput) addVerboseFlag(c *cobra.Command, usage string) {
@@ -24,7 +25,7 @@ func (t *textOutput) addVerboseFlag(c *cobra.Command, usage string) {
 }
 
 // adaptToTerminal records the terminal's width if c writes text to a terminal, and wraps c's output in a colorWriter.
-// That writer also escapes control characters, because an instance of an older release sends them unescaped.
+// That writer also escapes control characters, because the tables of -v do not.
 func (t *textOutput) adaptToTerminal(c *cobra.Command, output string) {
 	if output != controlsocket.OutputText {
 		return
@@ -32,13 +33,12 @@ func (t *textOutput) adaptToTerminal(c *cobra.Command, output string) {
 
 	out := c.OutOrStdout()
 	t.Width = terminalWidth(out)
-	if t.IsTerminal() {
+	if t.Width > 0 {
 		c.SetOut(newColorWriter(out, Colorizer(out)))
 	}
 }
 
-// addToQuery adds the layout parameters to a request for an instance. Older releases ignore them, and format the
-// response for a pipe.
+// addToQuery adds the layout parameters to a request for an instance.
 func (t *textOutput) addToQuery(q url.Values) {
 	q.Set("width", strconv.Itoa(t.Width))
 	q.Set("verbose", strconv.FormatBool(t.Verbose))

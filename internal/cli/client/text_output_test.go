@@ -27,7 +27,6 @@ func TestNothingIsPaintedWhereNobodyLooks(t *testing.T) {
 	}
 }
 
-// An instance of an older release sends users' text as it is.
 func TestLabelsArePaintedAndControlCharactersEscaped(t *testing.T) {
 	var out strings.Builder
 	w := newColorWriter(&out, func(c Color, text string) string { return "<" + string(c) + " " + text + ">" })

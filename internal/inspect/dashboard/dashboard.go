@@ -333,7 +333,7 @@ func (s *server) serveExplain(w http.ResponseWriter, r *http.Request) {
 
 	var text strings.Builder
 	if err == nil {
-		err = printer.WriteResult(&text, result, layout.Layout{})
+		err = printer.WriteResult(&text, result, layout.Layout{Verbose: true})
 	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)

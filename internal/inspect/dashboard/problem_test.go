@@ -432,13 +432,13 @@ func TestAFocusShowsOneBoxWithItsNeighbors(t *testing.T) {
 
 func TestThePageSaysWhatItDoesNotWatch(t *testing.T) {
 	withSite(t, func(s *site) {
-		s.reports = observed.Reports{Reports: []observed.Report{{ServesDNS: true}}, Unwatched: []string{"pod a/b: it is too old"}}
+		s.reports = observed.Reports{Reports: []observed.Report{{ServesDNS: true}}, Unwatched: []string{"pod a/b: no answer"}}
 		got := s.look("").Coverage
 		want := dashboard.Coverage{
 			Watched: []string{"the configuration of 2 Services, with their routes and pods", "the state of 1 node",
 				"connections to Services", "lookups of missing Services"},
 			Unwatched: []string{"requests through minato's Ingresses and Gateways: no proxy of minato reports them",
-				"refused connections, and those to headless Services", "pod a/b: it is too old"},
+				"refused connections, and those to headless Services", "pod a/b: no answer"},
 			Counted: []string{},
 		}
 		if diff := cmp.Diff(want, got); diff != "" {

@@ -278,7 +278,7 @@ func command(t *testing.T, w explain.World, args []string) string {
 		return "error: " + err.Error() + "\n"
 	}
 	var b bytes.Buffer
-	if err := printer.WriteResult(&b, r, layout.Layout{}); err != nil {
+	if err := printer.WriteResult(&b, r, layout.Layout{Verbose: true}); err != nil {
 		t.Fatal(err)
 	}
 	checkLayouts(t, r)
@@ -376,7 +376,7 @@ func TestLargeServicesAreSummarised(t *testing.T) {
 			t.Fatal(err)
 		}
 		var text strings.Builder
-		if err := printer.WriteResult(&text, r, layout.Layout{}); err != nil {
+		if err := printer.WriteResult(&text, r, layout.Layout{Verbose: true}); err != nil {
 			t.Fatal(err)
 		}
 		if len(r.Backends) != 4500 || len(r.Excluded) != 500 || strings.Count(text.String(), "\n") > 20 ||

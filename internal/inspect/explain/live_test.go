@@ -70,7 +70,7 @@ func TestTheVerdictIsThatOfTheKernel(t *testing.T) {
 			t.Errorf("%s: %s, %q, want %s, %q", c.name, r.Verdict, r.KernelDifferences, c.verdict, c.says)
 		}
 		var text strings.Builder
-		if err := printer.WriteResult(&text, r, layout.Layout{}); err != nil {
+		if err := printer.WriteResult(&text, r, layout.Layout{Verbose: true}); err != nil {
 			t.Fatal(err)
 		}
 		const counted = "by the kernel of node1, to this port so far: 12 forwarded, 0 refused, 3 dropped"

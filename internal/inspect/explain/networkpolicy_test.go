@@ -63,7 +63,7 @@ func explained(t *testing.T, w explain.World, q explain.Query) (explain.Result, 
 		t.Fatal(err)
 	}
 	var text strings.Builder
-	if err := printer.WriteResult(&text, r, layout.Layout{}); err != nil {
+	if err := printer.WriteResult(&text, r, layout.Layout{Verbose: true}); err != nil {
 		t.Fatal(err)
 	}
 	return r, text.String()
@@ -289,7 +289,7 @@ func TestNetworkPolicies(t *testing.T) {
 				}
 				return
 			}
-			_, printed, _ := strings.Cut(text, "\n\n")
+			printed := text[strings.LastIndex(text, "\n\n"):]
 			r, text = ask(tt.policies + "---\n" + printed)
 			blocked := func(c explain.Backend) bool { return c.Verdict != explain.Delivered }
 			if r.Verdict != explain.Delivered || slices.ContainsFunc(r.Backends, blocked) || strings.Contains(text, ": denied") {

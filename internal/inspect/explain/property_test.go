@@ -156,7 +156,7 @@ func FuzzQuestion(f *testing.F) {
 		r, err := trace.Explain(w, explain.Query{To: to, From: from})
 		var text strings.Builder
 		if err == nil {
-			printer.WriteResult(&text, r, layout.Layout{})
+			printer.WriteResult(&text, r, layout.Layout{Verbose: true})
 		}
 		if err == nil && r.Verdict == "" || err != nil && err.Error() == "" || err == nil &&
 			!strings.Contains(text.String(), "verdict") {

@@ -44,9 +44,9 @@ func TestStreamsAreFollowedToTheirBackends(t *testing.T) {
 			Service: model.ServiceName{Namespace: "default", Name: name}})
 	}
 	for port, want := range map[string][]string{
-		"21": {"refused: the Ingress proxy has no backend", "there is no Service default/missing"},
+		"21": {"verdict   refused", "cause     the Ingress proxy has no backend", "there is no Service default/missing"},
 		"22": {"delivered: the Ingress proxy forwards 22/tcp of class nginx -> default/git:22, to 10.244.1.9:2222"},
-		"23": {"refused: the Ingress proxy has no backend", "minato explain svc/default/idle"},
+		"23": {"verdict   refused", "cause     the Ingress proxy has no backend", "minato explain svc/default/idle"},
 	} {
 		w := world(t, []byte(streamObjects))
 		w.Snapshot = w.Snapshot.Edit(func(e *model.Editor) { e.SetTakenOverConfigs([]*model.ProxyConfig{class}) })

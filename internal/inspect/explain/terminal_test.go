@@ -23,7 +23,7 @@ func checkLayouts(t *testing.T, r explain.Result) {
 	if n := r.NetworkPolicies; n != nil {
 		yaml = n.SuggestedYAML
 	}
-	for _, l := range []layout.Layout{{}, {Width: 80}, {Width: 40}, {Width: 80, Verbose: true}} {
+	for _, l := range []layout.Layout{{}, {Verbose: true}, {Width: 80}, {Width: 40}, {Width: 80, Verbose: true}} {
 		var b strings.Builder
 		if err := printer.WriteResult(&b, r, l); err != nil {
 			t.Fatal(err)
@@ -33,7 +33,7 @@ func checkLayouts(t *testing.T, r explain.Result) {
 			t.Errorf("%+v: the YAML is not at the end as it was:\n%s", l, &b)
 		}
 		for line := range strings.SplitSeq(text, "\n") {
-			if l.IsTerminal() && layout.Width(line) > l.Width && !unbreakable.MatchString(line) {
+			if l.Width > 0 && layout.Width(line) > l.Width && !unbreakable.MatchString(line) {
 				t.Errorf("%+v: %q is too wide", l, line)
 			}
 		}

@@ -58,9 +58,6 @@ func (o Observation) InvolvesNamespace(namespace string) bool {
 // Summary adds up observations, in one row for each client workload, destination and outcome. Clients without a known
 // workload share a row, so that the visitors of a public Service do not fill the screen. The zero value is empty.
 type Summary struct {
-	// Namespace, if set, limits the summary to the traffic from or to that namespace.
-	Namespace string
-
 	rows map[summaryKey]*summaryRow
 }
 
@@ -85,10 +82,6 @@ const minShownAge = 30 * time.Second
 
 // Add counts an observation.
 func (s *Summary) Add(o Observation) {
-	if !o.InvolvesNamespace(s.Namespace) {
-		return
-	}
-
 	if s.rows == nil {
 		s.rows = map[summaryKey]*summaryRow{}
 	}
@@ -112,7 +105,7 @@ func (s *Summary) Add(o Observation) {
 // IsEmpty reports whether the summary has no rows.
 func (s *Summary) IsEmpty() bool { return len(s.rows) == 0 }
 
-// Print writes the summary as a table for a terminal with this width, failures first.
+// Print writes the summary as a table, failures first. A width of 0 means no limit.
 func (s *Summary) Print(w io.Writer, width int) error {
 	rows := slices.SortedFunc(maps.Values(s.rows), func(a, b *summaryRow) int {
 		return cmp.Or(

@@ -10,19 +10,16 @@ import (
 	"minato/internal/model"
 )
 
-func TestAgentsOfAnyReleaseAreAskedAboutDirectServerReturn(t *testing.T) {
-	for answer, want := range map[string]explain.DSR{
-		`{"Found": true}`: {FallbackReason: "its agent is too old"},
-		`{"Direct": {"shares": [{"node": "node2"}]}}`: {Shares: []explain.NodeShare{{Node: "node2"}}},
-	} {
-		w, both := newWorld(t), proxy
-		both.EnabledComponents = []string{report.ComponentProxy, report.ComponentLoadBalancer}
-		w.agent("node1", reporting(both, map[string]string{"/inspect/kernel": answer}))
-		in := explain.World{Snapshot: model.EmptySnapshot()}
-		w.open("").Attach(t.Context(), &in)
-		got, err := in.Nodes.DSR("node1", explain.Frontend{Scope: model.Outside})
-		if d := cmp.Diff(want, got); d != "" || err != nil {
-			t.Errorf("%s: %v (-want +got):\n%s", answer, err, d)
-		}
+func TestAgentsAreAskedAboutDirectServerReturn(t *testing.T) {
+	const answer = `{"Direct": {"shares": [{"node": "node2"}]}}`
+	w, both := newWorld(t), proxy
+	both.EnabledComponents = []string{report.ComponentProxy, report.ComponentLoadBalancer}
+	w.agent("node1", reporting(both, map[string]string{"/inspect/kernel": answer}))
+	in := explain.World{Snapshot: model.EmptySnapshot()}
+	w.open("").Attach(t.Context(), &in)
+
+	got, err := in.Nodes.DSR("node1", explain.Frontend{Scope: model.Outside})
+	if d := cmp.Diff(explain.DSR{Shares: []explain.NodeShare{{Node: "node2"}}}, got); d != "" || err != nil {
+		t.Errorf("%v (-want +got):\n%s", err, d)
 	}
 }

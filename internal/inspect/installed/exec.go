@@ -16,8 +16,6 @@ type uncheckedError struct{ text string }
 
 func (e uncheckedError) Error() string { return e.text }
 
-var errAgentTooOld = uncheckedError{"this release of minato is too old to be queried; upgrade it"}
-
 // urlHost encodes the pod's container, namespace and name as a URL host, which dialPod decodes. The name comes last
 // because it is the only part that may contain dots.
 func (p Pod) urlHost() string { return p.Workload + "." + p.Namespace + "." + p.Name }
@@ -50,8 +48,6 @@ func (c *Cluster) dialPod(ctx context.Context, _, address string) (net.Conn, err
 	// client-go reports a rejection only as text. Remove the pod's name, so that errors from many pods can be grouped.
 	text := strings.NewReplacer("unable to upgrade connection: ", "", `pods "`+name+`"`, "the pod").Replace(err.Error())
 	switch {
-	case strings.Contains(text, "flag provided but not defined: -"+controlsocket.PodFlag):
-		return nil, errAgentTooOld
 	case strings.Contains(text, `cannot create resource "pods/exec"`):
 		err = uncheckedError{"this account lacks the permission `create pods/exec` in namespace " + namespace}
 		c.execDeniedByNamespace.Store(namespace, err)

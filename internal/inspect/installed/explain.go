@@ -233,7 +233,7 @@ func (n *nodeReader) DSR(node string, f explain.Frontend) (explain.DSR, error) {
 		return explain.DSR{FallbackReason: "its agent does not run both of the components proxy and loadbalancer"}, nil
 	}
 	state, err := n.KernelState(node, f, netip.Addr{})
-	return *cmp.Or(state.DSR, &explain.DSR{FallbackReason: "its agent is too old"}), err
+	return *cmp.Or(state.DSR, new(explain.DSR)), err
 }
 
 func (n *nodeReader) CanReadSockets() (ofNodes, ofPods bool) { return n.runsProxy, false }

@@ -95,7 +95,7 @@ func TestStatusNamesTheFaultOfEachPod(t *testing.T) {
 	}
 	w.agent("node1", reporting(behind(2), nil))
 	w.agent("node2", reporting(behind(30), nil))
-	w.agent("node3", released)
+	w.agent("node3", guarded)
 	w.agent("node4", crashing)
 	w.agent("node5", reporting(report.Pod{Version: "v3", EnabledComponents: proxy.EnabledComponents,
 		Problems: []report.ComponentError{{Part: "not ready", Error: "no Node"}}}, nil))
@@ -118,7 +118,7 @@ node1 dns (image v1) - - - not running: ImagePullBackOff
 node1 ingress v2 ingress - 0 ok
 
 problem: the Ingress pods of class minato have no leader, so they write no status and no Events; an election takes up to 20 s
-not checked: agent-node3: this release of minato is too old to be queried; upgrade it`)
+not checked: agent-node3: `+guardedReason)
 	var healthy []string
 	for _, p := range filter(s.Pods, func(p PodStatus) bool { return p.Healthy }) {
 		healthy = append(healthy, p.Name)
@@ -159,15 +159,15 @@ func TestNodesThatFailReduceTheAnswer(t *testing.T) {
 	w := newWorld(t)
 	const flow = `{"node":"node2","protocol":"tcp","client":"10.0.0.1:1",` +
 		`"service":"default/web","frontend":"10.96.0.1:80"}` + "\n"
-	w.agent("node1", released)
+	w.agent("node1", guarded)
 	w.agent("node2", reporting(proxy, map[string]string{"/diff": `["missing: x"]`, "/show/nftables": "rules\n",
 		"/flows": flow + `{"event":"end of list"}`}))
 	w.agent("node3", reporting(proxy, map[string]string{"/diff": "null", "/flows": "", "/show/nftables": "rules\n"}))
-	c, q := w.open(""), controlsocket.Query{Output: controlsocket.OutputText}
-	const old = "not checked: node1: this release of minato is too old to be queried; upgrade it"
+	c, q := w.open(""), controlsocket.Query{Output: controlsocket.OutputText, Verbose: true}
+	const unchecked = "not checked: node1: " + guardedReason
 
 	var out bytes.Buffer
-	if equal, err := c.Diff(t.Context(), q, &out); equal || fmt.Sprint(err) != old ||
+	if equal, err := c.Diff(t.Context(), q, &out); equal || fmt.Sprint(err) != unchecked ||
 		out.String() != "node2: missing: x\n" {
 		t.Errorf("diff: %t, %v, %q", equal, err, &out)
 	}
@@ -178,7 +178,7 @@ func TestNodesThatFailReduceTheAnswer(t *testing.T) {
 	}
 	out.Reset()
 	err := c.Flows(t.Context(), q, &out, nil)
-	if want := "not checked: node3: the pod has closed the connection\n" + old; fmt.Sprint(err) != want ||
+	if want := unchecked + "\nnot checked: node3: the pod has closed the connection"; fmt.Sprint(err) != want ||
 		!strings.Contains(out.String(), "default/web 10.96.0.1:80") {
 		t.Errorf("flows: %v, %q", err, &out)
 	}

@@ -3,7 +3,6 @@ package installed
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -18,10 +17,8 @@ import (
 // for the API server, and is reused for 50 seconds. A small cluster is listed at every call.
 const podListAgePerPod = 10 * time.Millisecond
 
-var errTooOldToObserve = errors.New("too old to report requests and failed names; upgrade minato")
-
-// Observe returns what the pods that serve DNS or HTTP have recently seen. A pod that is too old, or does not respond
-// within ObserveTimeout, is only listed as unwatched. It returns ErrNotInstalled if the cluster has no minato pods.
+// Observe returns what the pods that serve DNS or HTTP have recently seen. A pod that does not respond within
+// ObserveTimeout is only listed as unwatched. It returns ErrNotInstalled if the cluster has no minato pods.
 func (c *Cluster) Observe(ctx context.Context) (observed.Reports, error) {
 	list := c.observedPods.Load()
 	if list == nil || time.Since(list.listedAt) >= time.Duration(len(list.pods))*podListAgePerPod {
@@ -63,8 +60,6 @@ func (c *Cluster) observePods(ctx context.Context, list *podList, timeout time.D
 	failures := namesByMessage{}
 	for _, r := range slices.Concat(responses...) {
 		switch {
-		case isNotFound(r.err), errors.Is(r.err, errAgentTooOld):
-			failures.add(errTooOldToObserve.Error(), r.pod.String())
 		case r.err != nil:
 			failures.add(oneLine(r.err.Error()), r.pod.String())
 		case r.report.ServesDNS || r.report.ServesHTTP: // an agent that waits to take over its node serves neither

@@ -1,12 +1,10 @@
 package installed
 
 import (
-	"bufio"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -33,27 +31,6 @@ func observing(status report.Pod, r observed.Report) podapi.Process {
 		controlsocket.ObservedPath: string(text),
 		"/flows":                   `{"event":"end of list"}`,
 	})
-}
-
-// withoutObserved is a pod of release c9e19091, which lists these flows.
-func withoutObserved(status report.Pod, flows string) podapi.Process {
-	text, _ := json.Marshal(status)
-	bodies := map[string]string{"/status": string(text), "/flows": flows + `{"event":"end of list"}`}
-	return func(_ []string, in io.Reader, out, _ io.Writer) int {
-		fmt.Fprint(out, controlsocket.PipeGreeting)
-		for requests := bufio.NewReader(in); ; {
-			r, err := http.ReadRequest(requests)
-			if err != nil {
-				return 0
-			}
-
-			code, body := "200 OK", bodies[r.URL.Path]
-			if body == "" {
-				code, body = "404 Not Found", "404 page not found"
-			}
-			fmt.Fprintf(out, "HTTP/1.1 %s\r\nContent-Length: %d\r\n\r\n%s", code, len(body), body)
-		}
-	}
 }
 
 // silent is a pod on a dead node.
@@ -94,9 +71,9 @@ func TestObserveAsksEveryPodThatServesDNSOrHTTP(t *testing.T) {
 	w.daemon("new", "node1", observing(dnsAgent, observed.Report{ServesDNS: true}))
 	w.daemon("new", "node2", crashing)
 	w.daemon("new", "node3", observing(dnsAgent, observed.Report{})) // waits to take over
-	w.daemon("old", "node4", withoutObserved(dnsAgent, ""))
-	w.daemon("older", "node5", released)
-	w.daemon("old-proxy", "node6", withoutObserved(proxy, ""))
+	w.daemon("old", "node4", guarded)
+	w.daemon("older", "node5", guarded)
+	w.daemon("old-proxy", "node6", reporting(proxy, nil))
 	w.Add(podapi.Pod(WorkloadDNS, "kube-system", "dns", "node1"), observing(report.Pod{}, observed.Report{ServesDNS: true}))
 	w.Add(podapi.Pod(WorkloadIngress, "minato-system", "ingress", "node2"),
 		observing(report.Pod{}, observed.Report{ServesHTTP: true}))
@@ -104,7 +81,7 @@ func TestObserveAsksEveryPodThatServesDNSOrHTTP(t *testing.T) {
 
 	w.expectObserved(w.open(""), "kube-system/dns@node1 minato-system/agent-node1@node1 minato-system/ingress@node2",
 		"pod minato-system/agent-node2: no socket\n"+
-			"pod minato-system/agent-node4, pod minato-system/agent-node5: "+errTooOldToObserve.Error())
+			"pod minato-system/agent-node4, pod minato-system/agent-node5: "+guardedReason)
 }
 
 func TestObserveOnlySamplesAgentsThatServeNeither(t *testing.T) {
@@ -169,34 +146,37 @@ func (w world) addTypo() {
 		observing(report.Pod{}, observed.Report{ServesDNS: true, FailedNames: []observed.FailedName{name}}))
 }
 
-func TestTheSummaryJoinsOldAgentsAndNewPods(t *testing.T) {
+func TestTheSummaryJoinsConnectionsAndNames(t *testing.T) {
 	w := newWorld(t)
 	w.addTypo()
 	w.agent("node1", observing(proxy, observed.Report{}))
-	w.agent("node2", withoutObserved(dnsAgent,
-		`{"protocol":"tcp","client":"10.0.2.1:1","service":"shop/api","frontend":"10.96.0.1:80"}`))
+	w.agent("node2", reporting(dnsAgent, map[string]string{
+		controlsocket.ObservedPath: "damaged",
+		"/flows": `{"protocol":"tcp","client":"10.0.2.1:1","service":"shop/api","frontend":"10.96.0.1:80"}` +
+			`{"event":"end of list"}`,
+	}))
 
 	const (
 		name       = "shop/cart shop/wbe unknown name 2 lookups there is no Service shop/wbe; did you mean shop/web?"
 		connection = "shop/cart shop/api:80 ok 1"
-		old        = "not watched: pod minato-system/agent-node2: too old"
+		unwatched  = "not watched: pod minato-system/agent-node2: read the answer"
 	)
 	for _, c := range []struct {
 		query controlsocket.Query
 		want  []string
 	}{
-		{controlsocket.Query{}, []string{name, connection, old}},
+		{controlsocket.Query{}, []string{name, connection, unwatched}},
 		{controlsocket.Query{Node: "node1"}, []string{name}},
-		{controlsocket.Query{Node: "node2"}, []string{connection, old}},
-		{controlsocket.Query{Selector: "svc/web", Namespace: "shop"}, []string{name, connection, old}},
-		{controlsocket.Query{Selector: "shop/api"}, []string{connection, old}},
+		{controlsocket.Query{Node: "node2"}, []string{connection, unwatched}},
+		{controlsocket.Query{Selector: "svc/web", Namespace: "shop"}, []string{name, connection, unwatched}},
+		{controlsocket.Query{Selector: "shop/api"}, []string{connection, unwatched}},
 	} {
 		c.query.Output, c.query.TerminalWidth = controlsocket.OutputText, 200
 		var out strings.Builder
 		if err := w.open("").Flows(t.Context(), c.query, &out, nil); err != nil {
 			t.Fatal(err)
 		}
-		for _, line := range []string{name, connection, old} {
+		for _, line := range []string{name, connection, unwatched} {
 			if want := slices.Contains(c.want, line); strings.Contains(squeezed(out.String()), line) != want {
 				t.Errorf("%+v: want %q: %t\n%s", c.query, line, want, &out)
 			}

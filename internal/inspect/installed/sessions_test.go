@@ -14,7 +14,7 @@ import (
 	"minato/internal/model"
 )
 
-// speakers adds a leader whose session is up, an agent whose session is down, and an older agent.
+// speakers adds a leader whose session is up, an agent whose session is down, and one that reports no sessions.
 func (w world) speakers(answers map[string]string, addresses ...report.Address) {
 	agent := report.Pod{Version: "v2", EnabledComponents: []string{"loadbalancer"}, Serving: true}
 	w.agent("node3", reporting(agent, answers))

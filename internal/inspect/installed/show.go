@@ -47,9 +47,6 @@ func (c *Cluster) Show(ctx context.Context, view, pod string, q controlsocket.Qu
 	}
 
 	body, err := c.sendRequest(ctx, p, "/show/"+view, q.ShowParams(), c.longTimeout())
-	if _, ok := q.SelectedNamespace(); ok && isNotFound(err) {
-		return p, fmt.Errorf("%s is too old to show one namespace; upgrade it, name a Service, or leave out -n", p)
-	}
 	if err == nil {
 		defer body.Close()
 		_, err = io.Copy(w, body)

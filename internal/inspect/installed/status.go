@@ -18,8 +18,7 @@ import (
 
 // Status is the state of minato in a cluster. `minato status -o json` prints it.
 type Status struct {
-	// Healthy covers only what could be checked. A pod that the account may not query, or that is too old, counts as
-	// healthy if it is Ready.
+	// Healthy covers only what could be checked. A pod that the account may not query counts as healthy if it is Ready.
 	Healthy      bool                      `json:"healthy"`
 	APIServerURL string                    `json:"api"`
 	Pods         []PodStatus               `json:"pods"`

@@ -8,7 +8,7 @@ import (
 	"minato/internal/model"
 )
 
-// buildSummary condenses the status to a few lines for a terminal.
+// buildSummary condenses the status to a few lines.
 func (s Status) buildSummary() report.Summary {
 	sum := report.Summary{
 		Healthy:      s.Healthy,

@@ -10,7 +10,7 @@ import (
 	"minato/internal/text/layout"
 )
 
-func TestAHealthyClusterIsAFewLinesOnATerminal(t *testing.T) {
+func TestAHealthyClusterIsAFewLines(t *testing.T) {
 	w := newWorld(t)
 	leader := proxy
 	leader.Leader, leader.EnabledComponents = true, []string{report.ComponentProxy, report.ComponentLoadBalancer}
@@ -32,7 +32,8 @@ more -v shows the full tables`)
 	for q, summary := range map[controlsocket.Query]bool{
 		{Output: controlsocket.OutputText, TerminalWidth: 80}:                true,
 		{Output: controlsocket.OutputText, TerminalWidth: 80, Verbose: true}: false,
-		{Output: controlsocket.OutputText}:                                   false,
+		{Output: controlsocket.OutputText}:                                   true,
+		{Output: controlsocket.OutputText, Verbose: true}:                    false,
 		{Output: controlsocket.OutputJSON, TerminalWidth: 80}:                false,
 	} {
 		var b strings.Builder
@@ -50,7 +51,7 @@ func TestTheSummaryBeginsWithWhatIsWrong(t *testing.T) {
 	w.agent("node1", reporting(warning, nil))
 	w.agent("node2", crashing)
 	w.agent("node3", crashing)
-	w.agent("node4", released)
+	w.agent("node4", guarded)
 	w.agent("node5", reporting(report.Pod{Version: "v2", EnabledComponents: proxy.EnabledComponents,
 		Problems: []report.ComponentError{{Part: "not ready", Error: "no Node"}}}, nil))
 	s := w.status()
@@ -62,7 +63,7 @@ problem agent-node5 on node5: not ready: no Node
 warning agent-node1 on node1: conntrack: almost full
 pods 2 of 5 pods ok
 api https://api
-not checked agent-node4: this release of minato is too old to be queried;
-upgrade it
+not checked agent-node4: the API does not allow pods/exec: a policy denied the
+request
 more -v shows the full tables`)
 }

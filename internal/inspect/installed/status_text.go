@@ -34,14 +34,15 @@ func (c *Cluster) WriteStatus(ctx context.Context, q controlsocket.Query, w io.W
 			return false, err
 		}
 
-		// Changes are detected in the text form, even if the output is JSON.
-		text := s.formatForLayout(layout.Layout{Width: q.TerminalWidth, Verbose: q.Verbose})
+		// Changes are detected in the text form, even if the output is JSON. The summary would hide most of them then.
+		isText := q.Output == controlsocket.OutputText
+		text := s.formatForLayout(layout.Layout{Width: q.TerminalWidth, Verbose: q.Verbose || !isText})
 		if text != last {
 			if last != "" {
 				fmt.Fprintln(w)
 			}
 			last = text
-			if q.Output == controlsocket.OutputText {
+			if isText {
 				_, err = io.WriteString(w, text)
 			} else {
 				err = controlsocket.Encode(w, q.Output, s)
@@ -60,7 +61,7 @@ func (c *Cluster) WriteStatus(ctx context.Context, q controlsocket.Query, w io.W
 }
 
 func (s Status) formatForLayout(l layout.Layout) string {
-	if !l.IsCompact() {
+	if l.Verbose {
 		return s.formatVerbose()
 	}
 	var b strings.Builder

@@ -1,11 +1,7 @@
 package installed
 
 import (
-	"bufio"
-	"encoding/json"
 	"fmt"
-	"io"
-	"net/http"
 	"strings"
 	"testing"
 
@@ -15,7 +11,6 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// The agents send only the released JSON, so the summary works with every release that can be queried.
 func TestTheSummaryJoinsThePodsOfAWorkloadOnAllNodes(t *testing.T) {
 	w := newWorld(t)
 	for i, node := range []string{"node1", "node2"} {
@@ -32,7 +27,7 @@ func TestTheSummaryJoinsThePodsOfAWorkloadOnAllNodes(t *testing.T) {
 		list := fmt.Sprintf(flow, ip, "api", "established") + fmt.Sprintf(flow, ip, "redis", "syn sent")
 		w.agent(node, reporting(proxy, map[string]string{"/flows": list + `{"event":"end of list"}`}))
 	}
-	w.agent("node3", released)
+	w.agent("node3", guarded)
 
 	var out strings.Builder
 	q := controlsocket.Query{Output: controlsocket.OutputText, TerminalWidth: 80}
@@ -43,31 +38,4 @@ func TestTheSummaryJoinsThePodsOfAWorkloadOnAllNodes(t *testing.T) {
 	expectText(t, table, `CLIENT SERVICE OUTCOME COUNT
 shop/cart shop/redis:80 no reply 2
 shop/cart shop/api:80 ok 2`)
-}
-
-func TestAnAgentThatCannotShowOneNamespaceIsNamed(t *testing.T) {
-	w := newWorld(t)
-	w.agent("node1", func(_ []string, in io.Reader, out, _ io.Writer) int {
-		fmt.Fprint(out, controlsocket.PipeGreeting)
-		for requests := bufio.NewReader(in); ; {
-			r, err := http.ReadRequest(requests)
-			if err != nil {
-				return 0
-			}
-
-			status, body := "404 Not Found", "there is no Service shop/"
-			if r.URL.Path == "/status" {
-				encoded, _ := json.Marshal(proxy)
-				status, body = "200 OK", string(encoded)
-			}
-			fmt.Fprintf(out, "HTTP/1.1 %s\r\nContent-Length: %d\r\n\r\n%s", status, len(body), body)
-		}
-	})
-
-	var q controlsocket.Query
-	q.SelectNamespace("shop")
-	_, err := w.open("").Show(t.Context(), "services", "", q, io.Discard)
-	if !strings.Contains(fmt.Sprint(err), "agent-node1 is too old to show one namespace") {
-		t.Error(err)
-	}
 }

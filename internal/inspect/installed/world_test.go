@@ -81,11 +81,13 @@ func reporting(r report.Pod, more map[string]string) podapi.Process {
 
 var proxy = report.Pod{Version: "v2", EnabledComponents: []string{"proxy"}, Serving: true, NumServices: 7}
 
-// released is the minato-agent of release 8b0c187, which lacks the flag.
-func released(_ []string, _ io.Reader, _, errs io.Writer) int {
-	fmt.Fprint(errs, "flag provided but not defined: -control\nUsage of minato-agent:\n"+strings.Repeat("  -flag\n", 999))
-	return 2
+// guarded is a pod for which an admission policy forbids pods/exec.
+func guarded(_ []string, _ io.Reader, _, errs io.Writer) int {
+	fmt.Fprintln(errs, "a policy denied the request")
+	return 1
 }
+
+const guardedReason = "the API does not allow pods/exec: a policy denied the request"
 
 func crashing(_ []string, _ io.Reader, _, errs io.Writer) int {
 	fmt.Fprintln(errs, "minato-agent: no socket")

@@ -188,7 +188,7 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 			r.Backends[1].Verdict, r.Backends[1].OnwardPath = explain.Dropped, "blocked by db"
 			r.Doubt, r.Advice = "db blocks some", []string{"apply", "this"}
 		}, network{address: ok, backends: outcomes(Connected, TimedOut)},
-			"dropped: 1 of 2 backends times out: blocked by db cause", []string{"try apply this", "!this apply"}},
+			"dropped: 1 of 2 backends times out: blocked by db\n", []string{"fix apply from", "try this", "!this apply"}},
 		{"a policy that rejects", blocked, network{address: refused, backends: refused, sockets: atAll80},
 			"refused: a policy blocks it", []string{"allow it", "calculated dropped", "!listens"}},
 		{"a policy that is not enforced", blocked, network{address: ok, backends: ok},
@@ -245,7 +245,7 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 		{"an allowlist that may apply", func(r *explain.Result) {
 			r.Target.URL, r.HTTP = &url.URL{Scheme: "http", Host: "web"}, &explain.Request{}
 			r.Target.SourceRangeDenial = model.Finding{Text: "the allowlist", Fix: "allow it"}
-		}, network{address: ok, backends: ok, http: "HTTP/1.1 403 Forbidden"}, "refused: ", []string{"403: the allowlist"}},
+		}, network{address: ok, backends: ok, http: "HTTP/1.1 403 Forbidden"}, "refused: ", []string{"403 cause the allowlist"}},
 		{"another DNS server", func(r *explain.Result) { r.Target.DNSServers = []netip.Addr{clusterIP} },
 			network{name: NoAnswer, server: "192.0.2.53", address: ok, backends: ok}, "no such name: ",
 			[]string{"not the cluster's DNS at 10.96.0.7", "clusterDNS"}},
@@ -279,7 +279,8 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 			ingress(r)
 			r.NotChecked = model.UncheckedPath.Findings("whether the backend knows the path /")
 		}, network{address: ok, backends: ok, http: "HTTP/1.1 404 Not Found"},
-			"probably delivered: the probe got HTTP status 404", []string{"; but the backend gets the whole path", "rewrite-target"}},
+			"probably delivered: the probe got HTTP status 404", []string{
+				"; but something seems wrong cause the backend gets the whole path", "rewrite-target"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := delivered("node1", "node2")
@@ -288,14 +289,14 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 			}
 			var out strings.Builder
 			err := Probe(t.Context(), &r, &c.network, noService)
-			if err := errors.Join(err, printer.WriteResult(&out, r, layout.Layout{})); err != nil {
+			if err := errors.Join(err, printer.WriteResult(&out, r, layout.Layout{Verbose: true})); err != nil {
 				t.Fatal(err)
 			}
 			if (r.Fails() || r.Doubt != "") == (r.Cause == "") || r.Fix == "" && len(r.Advice) > 0 && r.Cause != "" {
 				t.Errorf("the cause is %q, and the cure %q:\n%s", r.Cause, r.Fix, &out)
 			}
 			text := strings.Join(strings.Fields(out.String()), " ")
-			if !strings.HasPrefix(text, "verdict "+c.first) {
+			if !strings.HasPrefix(r.Headline()+"\n", c.first) {
 				t.Errorf("want the verdict %q:\n%s", c.first, &out)
 			}
 			for _, want := range c.others {

@@ -33,7 +33,7 @@ func askFiles(t *testing.T, manifests string, q explain.Query) string {
 	} else if r, _, err := ExplainFiles(t.Context(), stdin(manifests), q); err != nil {
 		return err.Error()
 	} else {
-		_ = printer.WriteResult(&text, r, layout.Layout{})
+		_ = printer.WriteResult(&text, r, layout.Layout{Verbose: true})
 	}
 	return text.String()
 }

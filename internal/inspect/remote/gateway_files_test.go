@@ -60,7 +60,7 @@ func TestGatewaysInManifests(t *testing.T) {
 				"HTTPRoute default/shop is at"}},
 		{"the same for --all", edge + shop, all, []string{"1 Gateway and 1 route: 0 broken, 0 warnings"}},
 		{"a misspelled class", edge + shop + document(gatewayV1, "GatewayClass", "vendors", "controllerName: a.example/b"),
-			http, []string{`refused: there is no GatewayClass "vendor"`, "gatewayClassName to vendors"}},
+			http, []string{`verdict refused cause there is no GatewayClass "vendor"`, "gatewayClassName to vendors"}},
 		{"a Gateway that is not in the files", web + route("shop", "name: edge, sectionName: http", toWeb), http,
 			[]string{"delivered: ", "Gateway default/edge: it is not in the files"}},
 		{"the same for --all", shop, all, []string{"0 Gateways and 1 route: 0 broken", "it is not in the files"}},
@@ -83,9 +83,10 @@ func TestGatewaysInManifests(t *testing.T) {
 			[]string{"1 broken", "did you mean Service web?"}},
 		{"an invalid listener beside a wider one", shop + gateway("edge", "vendor", "protocol: HTTPS, port: 443, "+
 			"tls: {certificateRefs: [{name: tls}]}}, {name: exact, "+strings.Replace(secure, "name: tls", "name: c, kind: Pod", 1)),
-			https, []string{"refused: listener exact of Gateway default/edge is invalid"}},
+			https, []string{"verdict refused cause listener exact of Gateway default/edge is invalid"}},
 		{"another vendor's filter", edge + extension, http, []string{"delivered: ", "the filter Auth a of HTTPRoute"}},
-		{"the same for minato", gateway("edge", "minato", plain) + extension, http, []string{"refused: ", "error 500"}},
+		{"the same for minato", gateway("edge", "minato", plain) + extension, http,
+			[]string{"refused at the Gateway", "error 500"}},
 		{"a Secret of a Certificate", gateway("edge", "vendor", secure) + shop +
 			document("cert-manager.io/v1", "Certificate", "c", "secretName: tls"), https,
 			[]string{"delivered: ", "cert-manager would make for Certificate default/c"}},
@@ -109,7 +110,7 @@ func TestGatewaysInManifests(t *testing.T) {
 		{"a login on the listener", listenerAuth("minato", "web, port: 80", "X-User"), http, []string{"delivered: ",
 			"on listener l: let in only the requests that default/web:80 allows with the header X-User", "must log in"}},
 		{"its server lacks the port", listenerAuth("minato", "web, port: 81", "X-User"), http,
-			[]string{"refused: ", "error 500", "has no TCP port 81"}},
+			[]string{"refused at the Gateway", "error 500", "has no TCP port 81"}},
 		{"the same for --all", listenerAuth("minato", "web, port: 81", "X-User"), all,
 			[]string{"1 broken", "the requests of listener l get error 500"}},
 		{"it names no header", listenerAuth("minato", "web, port: 80", ""), all, []string{"1 broken", "/robots.txt"}},
@@ -134,7 +135,7 @@ func TestGatewaysInManifests(t *testing.T) {
 		{"parameters that are not in the files", tuned + shop, all,
 			[]string{"0 broken", "ConfigMap default/tuning: it is not"}},
 		{"parameters with a wrong version of TLS", tuned + shop + "---\n{apiVersion: v1, kind: ConfigMap, " +
-			"metadata: {name: tuning}, data: {ssl-protocols: TLS13}}\n", http, []string{"refused: ", "ssl-protocols"}},
+			"metadata: {name: tuning}, data: {ssl-protocols: TLS13}}\n", http, []string{"verdict refused", "ssl-protocols"}},
 		{"parameters with the PROXY protocol", tuned + shop + "---\n{apiVersion: v1, kind: ConfigMap, metadata: " +
 			"{name: tuning}, data: {use-proxy-protocol: 'true', proxy-real-ip-cidr: 192.0.2.0/24}}\n", http,
 			[]string{"one of [192.0.2.0/24]; these must begin with the PROXY protocol"}},
@@ -162,7 +163,7 @@ func TestGatewaysInManifests(t *testing.T) {
 	} {
 		got := askFiles(t, c.manifests, c.q)
 		for _, want := range c.want {
-			if !strings.Contains(got, want) {
+			if !strings.Contains(strings.Join(strings.Fields(got), " "), want) {
 				t.Errorf("%s: want %q, got\n%s", c.name, want, got)
 			}
 		}

@@ -66,7 +66,7 @@ func TestExplainsAClusterWithoutMinato(t *testing.T) {
 		{"a load balancer, where a node has no agent", explain.Query{To: "192.0.2.200:80", From: "198.51.100.7"}, []string{
 			"minato does not announce 192.0.2.200 on ip-10-0-0-1: no ready minato-agent runs on the node"}},
 		{"a ClusterIP that no Service has", explain.Query{To: "172.20.0.99:80"}, []string{
-			"dropped: no Service has the address 172.20.0.99"}},
+			"dropped on the way to 172.20.0.99:80", "no Service has the address 172.20.0.99"}},
 		{"the URL of another controller's Ingress", explain.Query{To: "http://shop.example.com/cart", From: "198.51.100.7"},
 			[]string{
 				"100.0%  10.0.7.1:8080 pod shop/web-1 on ip-10-0-0-1",
@@ -79,7 +79,7 @@ func TestExplainsAClusterWithoutMinato(t *testing.T) {
 				t.Fatal(err)
 			}
 			var text bytes.Buffer
-			if err := printer.WriteResult(&text, r, layout.Layout{}); err != nil {
+			if err := printer.WriteResult(&text, r, layout.Layout{Verbose: true}); err != nil {
 				t.Fatal(err)
 			}
 			for _, want := range c.want {

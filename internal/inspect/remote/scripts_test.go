@@ -93,7 +93,7 @@ func runCommand(t *testing.T, client kube.API, args []string) string {
 		(r.Code.Doc().Meaning != "") != wrong {
 		t.Errorf("%s: the cause is %q, the cure %q, and the code %q", args, r.Cause, r.Fix, r.Code)
 	}
-	_ = printer.WriteResult(&out, r, layout.Layout{})
+	_ = printer.WriteResult(&out, r, layout.Layout{Verbose: true})
 	return fmt.Sprintf("%sexit %d\n", &out, r.Verdict.ExitCode())
 }
 

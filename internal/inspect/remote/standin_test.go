@@ -16,7 +16,7 @@ func TestPoliciesApplyToThePodsOfAnOperator(t *testing.T) {
 	}
 	const onlyAPI = "{from: [{podSelector: {matchLabels: {app: api}}}]}"
 	dropped := []string{"dropped: NetworkPolicy shop/p blocks", "!matches no pod", "!at 0/", "DB_ADDR names db:5432", "[PolicyBlocks]"}
-	unknown := []string{"verdict   unknown", "0 broken, 0 warnings"}
+	unknown := []string{"verdict unknown", "0 broken, 0 warnings"}
 	for _, c := range []struct {
 		name, manifests string
 		says            []string

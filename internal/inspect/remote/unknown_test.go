@@ -3,6 +3,7 @@ package remote
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -21,8 +22,12 @@ func networkPolicy(namespace, name, spec string) string {
 	return document("networking.k8s.io/v1", "NetworkPolicy", name+", namespace: "+namespace, spec)
 }
 
+// verdictLabel includes the padding, which depends on the longest label of the text.
+var verdictLabel = regexp.MustCompile(`(?m)^verdict +`)
+
 // says reports whether a text has all parts, and none of those that start with an exclamation mark.
 func says(text string, parts ...string) bool {
+	text = verdictLabel.ReplaceAllString(text, "verdict ")
 	for _, part := range parts {
 		if part, not := strings.CutPrefix(part, "!"); strings.Contains(text, part) == not {
 			return false
@@ -63,15 +68,15 @@ func TestAnAnswerIsCertainUnlessAnUnreadObjectCanChangeIt(t *testing.T) {
 		says                 []string
 	}{
 		{"an operator may create the Service", cnpg("shop"), "db-rw:5432", "", 5, false,
-			[]string{"verdict   unknown: ", "Cluster shop/db", "--context", "!create the Service"}},
+			[]string{"verdict unknown: ", "Cluster shop/db", "--context", "!create the Service"}},
 		{"also behind a rewrite", cnpg("shop") + rewrite, "db.example.org:5432", "", 5, false, []string{"Cluster shop/db"}},
 		{"but not in another namespace", cnpg("data"), "db-rw:5432", "", 5, true, []string{"create the Service"}},
 		{"and it changes no other Service", cnpg("shop") + release, "api:80", "", 0, true, nil},
 		{"a chart may create the Service", release, "cache-master:6379", "", 5, false,
-			[]string{"verdict   unknown: ", "HelmRelease shop/cache", "--helm"}},
+			[]string{"verdict unknown: ", "HelmRelease shop/cache", "--helm"}},
 		{"a misspelled name is a mistake beside it", release, "apis:80", "", 5, true, []string{"did you mean api."}},
 		{"an AdminNetworkPolicy may deny", admin("shop"), "api:80", "", 0, false,
-			[]string{"verdict   unknown: AdminNetworkPolicy closed", "--probe"}},
+			[]string{"verdict unknown: AdminNetworkPolicy closed", "--probe"}},
 		{"but not for other namespaces", admin("data"), "api:80", "", 0, true, nil},
 		{"pods have private addresses", public, "api:80", "", 4, true, []string{"assuming that pods have private"}},
 		{"and names outside have public ones", public, "example.org:443", "", 0, true, nil},
@@ -97,7 +102,7 @@ func TestAnAnswerIsCertainUnlessAnUnreadObjectCanChangeIt(t *testing.T) {
 			t.Fatal(c.name, err, unread)
 		}
 		var text strings.Builder
-		_ = printer.WriteResult(&text, r, layout.Layout{}) // a Builder takes everything
+		_ = printer.WriteResult(&text, r, layout.Layout{Verbose: true}) // a Builder takes everything
 		strict := map[bool]int{true: c.exit, false: 6}[c.certain]
 		if r.Certain != c.certain || r.Certain != (r.Doubt == "") || r.ExitCode(false) != c.exit ||
 			r.ExitCode(true) != strict || !says(text.String(), c.says...) {

@@ -20,7 +20,7 @@ func TestWhatCiliumRejectsIsAFinding(t *testing.T) {
 	} {
 		all := backend + document("cilium.io/v2", "CiliumNetworkPolicy", "p, namespace: shop", "endpointSelector: {}, "+rules)
 		got := askFiles(t, all, explain.Query{}) + askFiles(t, all, explain.Query{To: "api:80", Namespace: "shop"})
-		if !says(got, want, "[ValueInvalid]", "verdict   unknown") {
+		if !says(got, want, "[ValueInvalid]", "verdict unknown") {
 			t.Errorf("%s:\n%s", rules, got)
 		}
 	}
@@ -32,7 +32,7 @@ func TestAVariableInAPolicyOfCiliumMayHaveAnyValue(t *testing.T) {
 			"endpointSelector: {}, ingress: [{"+rule+"}]")
 		got := askFiles(t, all, explain.Query{}) +
 			askFiles(t, all, explain.Query{To: "api:80", From: "deploy/cart", Namespace: "shop"})
-		if !says(got, "0 broken, 0 warnings", "verdict   unknown", "!rejects") {
+		if !says(got, "0 broken, 0 warnings", "verdict unknown", "!rejects") {
 			t.Errorf("%s:\n%s", rule, got)
 		}
 	}
@@ -71,7 +71,7 @@ func TestARouteOfTraefikIsCertainOnlyIfTraefikLoadsIt(t *testing.T) {
 	values := func(text string) string {
 		return document("helm.cattle.io/v1", "HelmChartConfig", "traefik, namespace: kube-system", `valuesContent: "`+text+`"`)
 	}
-	const crd, delivered, unknown = "--providers.kubernetescrd", "verdict   delivered", "verdict   unknown"
+	const crd, delivered, unknown = "--providers.kubernetescrd", "verdict delivered", "verdict unknown"
 	across := strings.Replace(route("", "", ", namespace: shop", ""), "r, namespace: shop", "r, namespace: edge", 1)
 	for _, c := range []struct {
 		name, manifests string

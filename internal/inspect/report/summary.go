@@ -10,7 +10,7 @@ import (
 	"minato/internal/text/plural"
 )
 
-// Summary is the short form of `minato status` for a terminal: what is wrong, and then a line for each healthy part.
+// Summary is the text of `minato status` without -v: what is wrong, and then a line for each healthy part.
 type Summary struct {
 	Healthy            bool
 	Headline           string

@@ -50,14 +50,14 @@ type World struct {
 // docs/reference/cli.md.
 type View struct {
 	Rows      any
-	WriteText func(io.Writer) error // writes the text for a pipe, which scripts may parse
+	WriteText func(io.Writer) error // writes the full text, for -v
 
-	printTable func(w io.Writer, width int) error // nil if a terminal gets the same text as a pipe
+	printTable func(w io.Writer, width int) error // nil if the view has only the full text
 }
 
-// Print writes the view as text: as a table for a terminal, or else with WriteText.
+// Print writes the view as text: as a table, or in full with l.Verbose.
 func (v View) Print(w io.Writer, l layout.Layout) error {
-	if l.IsCompact() && v.printTable != nil {
+	if !l.Verbose && v.printTable != nil {
 		return v.printTable(w, l.Width)
 	}
 	return v.WriteText(w)

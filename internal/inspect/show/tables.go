@@ -14,7 +14,7 @@ import (
 	"minato/internal/text/layout"
 )
 
-// This file has the tables for a terminal. Unlike the text for a pipe, their form may change.
+// This file has the tables that show prints without -v.
 
 // none fills an empty cell, as in kubectl.
 const none = "<none>"

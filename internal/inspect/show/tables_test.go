@@ -60,9 +60,14 @@ NAME                                        TYPE   TTL   DATA
 		}
 
 		piped, _ := printView(t, world(t), view, name("web"), layout.Layout{})
+		if wide, _ := printView(t, world(t), view, name("web"), layout.Layout{Width: 1000}); piped != wide {
+			t.Errorf("%s: a pipe gets\n%sand a wide terminal\n%s", view, piped, wide)
+		}
+
 		verbose, _ := printView(t, world(t), view, name("web"), layout.Layout{Width: 100, Verbose: true})
-		if piped == got || verbose != piped {
-			t.Errorf("%s: a pipe gets\n%sand -v\n%s", view, piped, verbose)
+		pipedVerbose, _ := printView(t, world(t), view, name("web"), layout.Layout{Verbose: true})
+		if verbose == got || verbose != pipedVerbose {
+			t.Errorf("%s: -v gets\n%sand in a pipe\n%s", view, verbose, pipedVerbose)
 		}
 	}
 }
@@ -107,7 +112,7 @@ func TestAServiceThatTheNodeAnswersIsNotRejected(t *testing.T) {
 	}
 
 	w.NodeLocalServices = map[model.ServiceName]bool{dns.Name: true}
-	for _, l := range []layout.Layout{{}, terminal} {
+	for _, l := range []layout.Layout{{Verbose: true}, terminal} {
 		text, rows := printView(t, w, "frontends", dns.Name, l)
 		if strings.Contains(text+rows, "reject") || !strings.Contains(text, " local ") {
 			t.Errorf("%+v:\n%s%s", l, text, rows)
@@ -130,7 +135,7 @@ func TestEveryViewCanBeLimitedToANamespace(t *testing.T) {
 		}
 
 		for _, view := range show.Views {
-			for _, l := range []layout.Layout{{}, terminal} {
+			for _, l := range []layout.Layout{{Verbose: true}, terminal} {
 				text, rows := printView(t, w, view, only, l)
 				for _, output := range []string{text, rows} {
 					if strings.Contains(output, "web") != want || strings.Contains(output, "other") != want {

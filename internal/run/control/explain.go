@@ -23,8 +23,7 @@ import (
 	"minato/internal/text/layout"
 )
 
-// requestedLayout returns the output layout that the client asked for. Older clients send no terminal width, and get
-// the plain layout meant for piped output.
+// requestedLayout returns the output layout that the client asked for.
 func requestedLayout(q controlsocket.Query) layout.Layout {
 	return layout.Layout{Width: q.TerminalWidth, Verbose: q.Verbose}
 }

@@ -189,8 +189,8 @@ func (s clusterStatus) writeOutput(w io.Writer, q controlsocket.Query, now time.
 	if q.Output != controlsocket.OutputText {
 		return controlsocket.Encode(w, q.Output, s)
 	}
-	if l := requestedLayout(q); l.IsCompact() {
-		return s.buildSummary(now).Write(w, l)
+	if q.Verbose {
+		return s.writeText(w, now)
 	}
-	return s.writeText(w, now)
+	return s.buildSummary(now).Write(w, requestedLayout(q))
 }

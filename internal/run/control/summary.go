@@ -10,7 +10,7 @@ import (
 	"minato/internal/text/plural"
 )
 
-// buildSummary condenses the status into a few lines for a terminal.
+// buildSummary condenses the status into a few lines.
 func (s clusterStatus) buildSummary(now time.Time) report.Summary {
 	summary := report.Summary{
 		Healthy:      s.isHealthy(now),

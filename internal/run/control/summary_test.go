@@ -101,12 +101,16 @@ func TestStatusSaysWhyPoliciesAreNotEnforced(t *testing.T) {
 	}
 }
 
-func TestOnlyTextForATerminalIsSummarized(t *testing.T) {
+func TestOnlyTextWithoutVerboseIsSummarized(t *testing.T) {
 	s := twoNodes()
-	table := written(t, s, controlsocket.Query{Output: controlsocket.OutputText})
-	if strings.Count(table, " ok\n") != 4 ||
-		written(t, s, controlsocket.Query{Output: controlsocket.OutputText, TerminalWidth: 80, Verbose: true}) != table {
-		t.Errorf("a pipe and -v must get all rows:\n%s", table)
+	text := func(width int, verbose bool) string {
+		return written(t, s, controlsocket.Query{Output: controlsocket.OutputText, TerminalWidth: width, Verbose: verbose})
+	}
+	if piped := text(0, false); !strings.HasPrefix(piped, "healthy") || piped != text(80, false) {
+		t.Errorf("a pipe must get the summary of a terminal:\n%s", piped)
+	}
+	if table := text(0, true); strings.Count(table, " ok\n") != 4 || table != text(80, true) {
+		t.Errorf("-v must get all rows:\n%s", table)
 	}
 	if got := written(t, s,
 		controlsocket.Query{Output: controlsocket.OutputJSON, TerminalWidth: 80}); !strings.HasPrefix(got,

@@ -47,13 +47,13 @@ type Query struct {
 	Selector      string // show and flows: only this Service
 	Watch         bool   // status and flows: keep printing changes
 	TerminalWidth int    // the columns of the client's terminal; 0 if it has none
-	Verbose       bool   // do not shorten the output on a terminal
+	Verbose       bool   // print the full text instead of a summary
 	Strict        bool   // explain: use a separate exit code if the result is uncertain
 	L7            bool   // flows: also list HTTP requests and failed DNS names
 }
 
-// SelectNamespace makes a query of show select all Services of a namespace. It uses the selector, because older
-// releases then answer with an error. They would ignore Namespace, and show all Services.
+// SelectNamespace makes a query of show select all Services of a namespace. It sets the selector too, because
+// Namespace alone only completes the name of a Service.
 func (q *Query) SelectNamespace(namespace string) {
 	q.Namespace = namespace
 	q.Selector = namespace + "/"
@@ -160,7 +160,7 @@ func serveRoutes(ctx context.Context, l net.Listener, routes http.Handler) error
 	return nil
 }
 
-// ObservedPath is the path of Backend.Observed. Older releases respond to it with ErrNotFound.
+// ObservedPath is the path of Backend.Observed.
 const ObservedPath = "/observed"
 
 // commonReadOnlyRoutes returns the read-only routes that both an instance and an agent pod serve.

@@ -8,17 +8,11 @@ import (
 	"strings"
 )
 
-// Layout describes the output device. The zero value is a pipe or a file.
+// Layout says how to print a text. A pipe gets the same text as a terminal, but its lines have no limit.
 type Layout struct {
-	Width   int  // columns of the terminal; 0 if there is none
-	Verbose bool // do not shorten the output for a terminal
+	Width   int  // columns of the terminal; 0 for a pipe or a file
+	Verbose bool // print everything, instead of summarizing the parts that have no problems
 }
-
-// IsTerminal reports whether the text goes to a terminal.
-func (l Layout) IsTerminal() bool { return l.Width > 0 }
-
-// IsCompact reports whether to shorten the output by summarizing the parts that have no problems.
-func (l Layout) IsCompact() bool { return l.IsTerminal() && !l.Verbose }
 
 // labelGap is the space between the widest label and the texts.
 const labelGap = 2
@@ -72,7 +66,7 @@ func (l *Lines) Flush(w io.Writer) error {
 
 		// In a list, indent wrapped lines further, so that they do not look like the next item.
 		indent := column
-		if l.IsTerminal() && (l.continuesList(i) || l.continuesList(i+1)) {
+		if l.continuesList(i) || l.continuesList(i+1) {
 			indent += labelGap
 		}
 
@@ -96,7 +90,7 @@ func (l *Lines) continuesList(i int) bool {
 
 // firstFit returns the first text that fits on one line, or else the last text.
 func (l *Lines) firstFit(texts []string, column int) string {
-	fits := func(text string) bool { return !l.IsTerminal() || column+Width(Escape(text)) <= l.Width }
+	fits := func(text string) bool { return l.Width == 0 || column+Width(Escape(text)) <= l.Width }
 	if i := slices.IndexFunc(texts, fits); i >= 0 {
 		return texts[i]
 	}

@@ -13,7 +13,7 @@ import (
 // maxCompactLines limits each list of unhealthy items in the compact output.
 const maxCompactLines = 4
 
-// compactPrinter prints the steps of an explanation for a terminal: one line for a healthy step, and details for any
+// compactPrinter prints the steps of an explanation without -v: one line for a healthy step, and details for any
 // other.
 type compactPrinter struct {
 	printer

@@ -24,8 +24,7 @@ type header struct {
 // mayFail reports whether the connection fails, or may do so.
 func mayFail(r explain.Result) bool { return r.Verdict != explain.Delivered || r.Doubt != "" }
 
-// newHeader builds the header for result r. For a terminal it removes repeated text; piped output keeps every line
-// complete.
+// newHeader builds the header for result r, without repeated text.
 func newHeader(r explain.Result, l layout.Layout) header {
 	h := header{verdict: r.Headline(), cause: r.Cause, fix: r.Fix}
 	// For an unknown verdict, drop the cause and the fix if they only repeat other header lines.
@@ -38,7 +37,7 @@ func newHeader(r explain.Result, l layout.Layout) header {
 		if h.fix == unknown.Fix {
 			h.fix = ""
 		}
-	} else if l.IsTerminal() && h.cause != "" {
+	} else if h.cause != "" {
 		h.removeCauseFromVerdict(r)
 	}
 
@@ -46,12 +45,8 @@ func newHeader(r explain.Result, l layout.Layout) header {
 		h.nextObstacle = n.NextObstacle
 	}
 
-	advice := r.Advice
-	if l.IsTerminal() {
-		advice = h.dropRepeatedAdvice(advice, l)
-	}
-
 	// If a failure has no fix, the advice takes its place in the header.
+	advice := h.dropRepeatedAdvice(r.Advice, l)
 	if mayFail(r) && h.fix == "" && h.howToFindOut == "" {
 		h.advice = advice
 	} else {
@@ -137,9 +132,9 @@ func (h header) dropRepeatedAdvice(advice []string, l layout.Layout) (kept []str
 		}
 
 		switch {
-		case l.IsCompact() && short != "":
+		case !l.Verbose && short != "":
 			kept = append(kept, short)
-		case !l.IsCompact() && !h.isCauseOrFix(text):
+		case l.Verbose && !h.isCauseOrFix(text):
 			kept = append(kept, text)
 		}
 	}

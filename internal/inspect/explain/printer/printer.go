@@ -16,28 +16,22 @@ func WriteResult(w io.Writer, r explain.Result, l layout.Layout) error {
 	p := newPrinter(l)
 	h := newHeader(r, l)
 	p.printHeader(h)
-	if l.IsTerminal() && mayFail(r) {
+	if mayFail(r) {
 		p.AddVerbatim("")
 	}
 
 	notes, advice := r.Notes, h.adviceAfterSteps
-	if l.IsCompact() {
+	if l.Verbose {
+		p.printAllSteps(r)
+	} else {
 		compactPrinter{printer: p, result: r, header: h}.printSteps()
 		notes = slices.DeleteFunc(slices.Clone(notes), h.mentions)
-	} else {
-		p.printAllSteps(r)
 	}
 
 	p.addLines("note", notes)
 	p.addLines("try", advice)
-	if !l.IsTerminal() { // flush now, or the long label "not checked" would indent all earlier lines further
-		if err := p.Flush(w); err != nil {
-			return err
-		}
-	}
-
 	p.addLines("not checked", r.NotChecked.Texts())
-	if l.IsCompact() {
+	if !l.Verbose {
 		p.Add("more", "-v shows every step in full")
 	}
 	if n := r.NetworkPolicies; n != nil && n.SuggestedYAML != "" {

@@ -136,14 +136,17 @@ func TestLayouts(t *testing.T) {
 			if d := cmp.Diff(string(want), got); err != nil || d != "" {
 				t.Errorf("%v (-want +got; go test -update writes it anew):\n%s", err, d)
 			}
-			if printed(t, r, layout.Layout{Verbose: true}) != printed(t, r, layout.Layout{}) {
-				t.Error("-v changes what a pipe gets")
+			for _, verbose := range []bool{false, true} {
+				piped := printed(t, r, layout.Layout{Verbose: verbose})
+				if d := cmp.Diff(printed(t, r, layout.Layout{Width: 1000, Verbose: verbose}), piped); d != "" {
+					t.Errorf("verbose is %t (-a wide terminal +a pipe):\n%s", verbose, d)
+				}
 			}
 		})
 	}
 }
 
-func TestATerminalGetsTheCauseOnce(t *testing.T) {
+func TestTheCauseIsPrintedOnce(t *testing.T) {
 	for _, tt := range []struct{ reason, doubt, cause, want string }{
 		{"no backend", "", "a wrong selector", "refused: no backend"},
 		{"no backend", "", "no backend", "refused"},
@@ -206,7 +209,7 @@ func TestUsersTextCannotControlTheTerminal(t *testing.T) {
 	r.Refuse("", "%s", "a"+evil)
 	r.Cause, r.Fix, r.Service, r.Backends[0].Pod = "b"+evil, "c"+evil, "d"+evil, "shop/e"+evil
 	r.Notes, r.Advice = []string{"f" + evil}, []string{"g" + evil}
-	for _, l := range []layout.Layout{{}, {Width: 80}, {Width: 80, Verbose: true}} {
+	for _, l := range []layout.Layout{{}, {Verbose: true}, {Width: 80}, {Width: 80, Verbose: true}} {
 		if text := printed(t, r, l); strings.ContainsAny(text, "\x1b\r\u009b") || strings.Contains(text, "\nverdict") ||
 			!strings.Contains(text, `a\x1b[2J\r\u009b`) {
 			t.Errorf("%+v: %q", l, text)

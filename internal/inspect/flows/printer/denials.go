@@ -51,8 +51,9 @@ func (p *printer) printDenials(event string, denials []netpol.Denial, missed []s
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	var ports flows.ServicePorts // only the summary needs them
-	if p.out.summary != nil && len(denials) > 0 {
+	var ports flows.ServicePorts // only the summary and the filter by namespace need them
+	needsService := p.out.summary != nil || p.Terminal.Namespace != ""
+	if needsService && len(denials) > 0 {
 		ports = flows.NewServicePorts(p.Snapshot(), p.ServiceFilter)
 	}
 

@@ -35,7 +35,7 @@ type Config struct {
 	ServiceFilter     model.ServiceName          // if set, only this Service's connections are printed
 	PodNames          map[netip.Addr]string      // names of pods that are clients
 	Workloads         map[netip.Addr]string      // the workloads of these pods
-	Terminal          Terminal                   // the zero value is a pipe
+	Terminal          Terminal                   // how to print a text
 	Output            string                     // controlsocket.OutputText, or a format that prints one object per line
 	// Watch prints connections as they begin and end, until the context is done or writing fails.
 	Watch bool

@@ -138,7 +138,8 @@ func TestListsOfConnectionsGetRequestsAndNamesOnlyWithTheFlag(t *testing.T) {
 		query controlsocket.Query
 		want  []string
 	}{
-		{terminal(0), []string{"\nCLIENT ", "3 requests", "\nnot watched: pod minato/dns-2"}},
+		{controlsocket.Query{Output: controlsocket.OutputText, Verbose: true},
+			[]string{"\nCLIENT ", "3 requests", "\nnot watched: pod minato/dns-2"}},
 		{verbose, []string{"\nCLIENT ", "6 lookups"}},
 		{controlsocket.Query{Output: controlsocket.OutputYAML}, []string{`- {"event":"requests"`}},
 		{controlsocket.Query{Output: controlsocket.OutputJSON}, []string{

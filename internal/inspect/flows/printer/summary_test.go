@@ -112,7 +112,7 @@ func printShop(t *testing.T, q controlsocket.Query) string {
 	return out.String()
 }
 
-func TestATerminalGetsOneRowPerWorkloadServiceAndOutcome(t *testing.T) {
+func TestTheSummaryHasOneRowPerWorkloadServiceAndOutcome(t *testing.T) {
 	const want = `
 CLIENT         SERVICE                       OUTCOME    COUNT
 shop/cart      default/web:80                denied     6 packets
@@ -142,28 +142,42 @@ shop/cart      default/web:80                ok         2
 	}
 }
 
-func TestANamespaceLimitsTheSummary(t *testing.T) {
-	for namespace, want := range map[string]struct{ present, absent string }{
-		"kube-system": {"kube-dns", "default/web"},
-		"visit":       {"no reply", "kube-dns"},
-		"other":       {"no connection from or to namespace other", "CLIENT"},
+func TestAPipeGetsTheSummaryOfAWideTerminal(t *testing.T) {
+	want := printShop(t, controlsocket.Query{Output: controlsocket.OutputText, TerminalWidth: 1000})
+	if diff := cmp.Diff(want, printShop(t, controlsocket.Query{Output: controlsocket.OutputText})); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestANamespaceLimitsEveryText(t *testing.T) {
+	for namespace, want := range map[string]struct{ inSummary, inList, absent string }{
+		"kube-system": {"kube-dns", "10.96.0.10:53", "default/web"},
+		"visit":       {"no reply", "syn sent", "kube-dns"},
+		"other":       {"no connection from or to namespace other", "no connection from or to namespace other", "CLIENT"},
 	} {
-		got := printShop(t, controlsocket.Query{Output: controlsocket.OutputText, TerminalWidth: 80, Namespace: namespace})
-		if !strings.Contains(got, want.present) || strings.Contains(got, want.absent) {
-			t.Errorf("-n %s: want %+v:\n%s", namespace, want, got)
+		for _, width := range []int{0, 80} {
+			for verbose, present := range map[bool]string{false: want.inSummary, true: want.inList} {
+				q := controlsocket.Query{
+					Output: controlsocket.OutputText, TerminalWidth: width, Verbose: verbose, Namespace: namespace,
+				}
+				if got := printShop(t, q); !strings.Contains(got, present) || strings.Contains(got, want.absent) {
+					t.Errorf("%+v: want %q, and not %q:\n%s", q, present, want.absent, got)
+				}
+			}
 		}
 	}
 }
 
-func TestPipesJSONAndVerboseListSingleConnections(t *testing.T) {
-	const flowCount = 211
+func TestJSONAndVerboseListSingleConnections(t *testing.T) {
+	const flowCount, text = 211, controlsocket.OutputText
 	for name, c := range map[string]struct {
 		query controlsocket.Query
 		lines int
 	}{
-		"pipe":    {controlsocket.Query{Output: controlsocket.OutputText}, flowCount + 1},
-		"verbose": {controlsocket.Query{Output: controlsocket.OutputText, TerminalWidth: 80, Verbose: true}, flowCount + 1},
-		"JSON":    {controlsocket.Query{Output: controlsocket.OutputJSON, TerminalWidth: 80}, flowCount},
+		"-v in a pipe": {controlsocket.Query{Output: text, Verbose: true}, flowCount + 1},
+		"-v":           {controlsocket.Query{Output: text, TerminalWidth: 80, Verbose: true}, flowCount + 1},
+		"JSON with -n": {controlsocket.Query{Output: controlsocket.OutputJSON, Namespace: "other"}, flowCount},
+		"JSON":         {controlsocket.Query{Output: controlsocket.OutputJSON, TerminalWidth: 80}, flowCount},
 	} {
 		got := printShop(t, c.query)
 		if strings.Count(got, "\n") != c.lines || strings.Contains(got, "shop/cart") {

@@ -13,10 +13,10 @@ import (
 // EventMissed is the event type which reports that a node has lost events.
 const EventMissed = "missed"
 
-// Terminal describes the terminal that a list of connections goes to.
+// Terminal says how to print a list of connections. Its Width is 0 for a pipe.
 type Terminal struct {
 	layout.Layout
-	Namespace string // if set, the summary has only the traffic from or to this namespace
+	Namespace string // if set, a text has only the traffic from or to this namespace
 	L7        bool   // add HTTP requests and failed names, which a summary always has; Namespace limits them too
 }
 
@@ -43,8 +43,8 @@ type Writer struct {
 	unwatched []string
 }
 
-// NewWriter returns a Writer for one of controlsocket's output formats. On a terminal, it summarizes a list unless the
-// user has asked for single connections.
+// NewWriter returns a Writer for one of controlsocket's output formats. As text, it summarizes a list unless the user
+// has asked for single connections.
 func NewWriter(w io.Writer, output string, watch bool, terminal Terminal) *Writer {
 	out := &Writer{w: w, format: output, terminal: terminal}
 	if output != controlsocket.OutputText {
@@ -52,8 +52,8 @@ func NewWriter(w io.Writer, output string, watch bool, terminal Terminal) *Write
 	}
 
 	out.table = flows.NewTableWriter(w, watch)
-	if terminal.IsCompact() && !watch {
-		out.summary = &flows.Summary{Namespace: terminal.Namespace}
+	if !terminal.Verbose && !watch {
+		out.summary = new(flows.Summary)
 	}
 	return out
 }
@@ -66,15 +66,21 @@ func (w *Writer) Begin() error {
 	return w.table.Flush()
 }
 
+// WriteFlow writes a connection, or counts it for the summary.
 func (w *Writer) WriteFlow(f flows.Flow) error {
-	if w.summary != nil {
-		w.summary.Add(f.Observation())
+	if w.table == nil {
+		return w.writeObject(f)
+	}
+
+	observation := f.Observation()
+	if !observation.InvolvesNamespace(w.terminal.Namespace) {
 		return nil
 	}
-	if w.table != nil {
-		return w.table.Print(f)
+	if w.summary != nil {
+		w.summary.Add(observation)
+		return nil
 	}
-	return w.writeObject(f)
+	return w.table.Print(f)
 }
 
 // WriteMissed reports that events of a node were lost.
@@ -89,6 +95,10 @@ func (w *Writer) WriteMissed(node string) error {
 
 // End finishes a list. If the table has no rows, it prints emptyMessage instead, or nothing if that is "".
 func (w *Writer) End(emptyMessage string) error {
+	if emptyMessage != "" && w.terminal.Namespace != "" {
+		emptyMessage = "no connection from or to namespace " + w.terminal.Namespace + " is open or remembered"
+	}
+
 	var err error
 	switch {
 	case w.summary != nil:
@@ -123,9 +133,6 @@ func (w *Writer) endSummary(emptyMessage string) error {
 	if w.summary.IsEmpty() {
 		if emptyMessage == "" {
 			return nil
-		}
-		if w.summary.Namespace != "" {
-			emptyMessage = "no connection from or to namespace " + w.summary.Namespace + " is open or remembered"
 		}
 		_, err := fmt.Fprintln(w.w, layout.Wrap("", emptyMessage, w.terminal.Width))
 		return err
