@@ -245,7 +245,8 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 		{"an allowlist that may apply", func(r *explain.Result) {
 			r.Target.URL, r.HTTP = &url.URL{Scheme: "http", Host: "web"}, &explain.Request{}
 			r.Target.SourceRangeDenial = model.Finding{Text: "the allowlist", Fix: "allow it"}
-		}, network{address: ok, backends: ok, http: "HTTP/1.1 403 Forbidden"}, "refused: ", []string{"403 cause the allowlist"}},
+		}, network{address: ok, backends: ok, http: "HTTP/1.1 403 Forbidden"}, "refused: ",
+			[]string{"403 cause the allowlist"}},
 		{"another DNS server", func(r *explain.Result) { r.Target.DNSServers = []netip.Addr{clusterIP} },
 			network{name: NoAnswer, server: "192.0.2.53", address: ok, backends: ok}, "no such name: ",
 			[]string{"not the cluster's DNS at 10.96.0.7", "clusterDNS"}},
