@@ -72,7 +72,8 @@ func flowsCommand(o *Options) *cobra.Command {
 
 	c.Flags().StringVar(&node, "node", "", "show only this node (default: all nodes)")
 	c.Flags().StringVarP(&namespace, "namespace", "n", "",
-		"namespace of svc/NAME (default \"default\"); without a Service, the text has only the traffic from or to it")
+		"namespace of svc/NAME (default \"default\"); without a Service, the text has only the traffic to it, "+
+			"and from it unless you watch")
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running, and print connections as they open and close")
 	c.Flags().BoolVar(&l7, "l7", false,
 		"also list HTTP requests and failed DNS names with -v and in JSON; not with --watch")

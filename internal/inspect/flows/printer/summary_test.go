@@ -4,6 +4,7 @@ package printer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -164,6 +165,24 @@ func TestANamespaceLimitsEveryText(t *testing.T) {
 					t.Errorf("%+v: want %q, and not %q:\n%s", q, present, want.absent, got)
 				}
 			}
+		}
+	}
+}
+
+func TestAWatchOfANamespaceDoesNotDependOnTheAgeOfAPod(t *testing.T) {
+	for _, c := range []struct {
+		client, service string
+		shown           bool
+	}{
+		{"shop/cart", "shop/db", true}, {"", "shop/db", true},
+		{"shop/cart", "blog/web", false}, {"", "blog/web", false},
+	} {
+		var out strings.Builder
+		w := NewWriter(&out, controlsocket.OutputText, true, Terminal{Namespace: "shop"})
+		flow := flows.Flow{Event: "new", ClientPod: c.client, ClientWorkload: c.client, Service: c.service}
+		err := errors.Join(w.Begin(), w.WriteFlow(flow))
+		if shown := strings.Contains(out.String(), c.service); err != nil || shown != c.shown {
+			t.Errorf("%+v: printed %q, %v", c, &out, err)
 		}
 	}
 }

@@ -35,6 +35,7 @@ type Writer struct {
 	w        io.Writer
 	format   string
 	terminal Terminal
+	watch    bool
 	table    *flows.TableWriter // writes to w; nil if the output is JSON or YAML
 	summary  *flows.Summary     // if set, it collects the flows instead of table
 
@@ -46,7 +47,7 @@ type Writer struct {
 // NewWriter returns a Writer for one of controlsocket's output formats. As text, it summarizes a list unless the user
 // has asked for single connections.
 func NewWriter(w io.Writer, output string, watch bool, terminal Terminal) *Writer {
-	out := &Writer{w: w, format: output, terminal: terminal}
+	out := &Writer{w: w, format: output, terminal: terminal, watch: watch}
 	if output != controlsocket.OutputText {
 		return out
 	}
@@ -73,6 +74,10 @@ func (w *Writer) WriteFlow(f flows.Flow) error {
 	}
 
 	observation := f.Observation()
+	if w.watch {
+		// A watch does not know the pods that start later, so only the Service decides whether the namespace is involved.
+		observation.Client = ""
+	}
 	if !observation.InvolvesNamespace(w.terminal.Namespace) {
 		return nil
 	}
