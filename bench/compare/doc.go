@@ -17,9 +17,9 @@
 //	TestBGP          how soon two routers have all routes, the speaker's memory, and what one change costs
 //	TestBGPRoutes    prints no rows, but checks that a router gets the same routes from minato and from MetalLB
 //
-// bench/kubeproxy pins the version of kube-proxy, and test/e2e/installs that of MetalLB. With -other-agents, other builds
-// of minato-agent take turns with this one in TestProxies and TestConnections, which shows whether a change has made it
-// slower.
+// bench/kubeproxy pins the version of kube-proxy, and test/e2e/installs that of MetalLB. With -other-agents, other
+// builds of minato-agent take turns with this one in TestProxies and TestConnections, which shows whether a change has
+// made it slower.
 //
 // TestIngress takes nginx, haproxy, traefik and h2load from PATH, so put the newest versions first. -cases and -peers
 // select a part of it, and a pattern that matches nothing lists the cases:

@@ -13,9 +13,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"minato/internal/cluster/nodes/ruleeval"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
-	"minato/test/kit/ruleeval"
 )
 
 const kubeletPort = 10250

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"minato/test/kit/ruleeval"
+	"minato/internal/cluster/nodes/ruleeval"
 )
 
 // isFirewalld reports whether a table is firewalld's, including the temporary one during a reload.

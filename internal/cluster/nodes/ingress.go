@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"minato/internal/cluster/nodes/ruleeval"
 	"minato/internal/sys/nfnl"
-	"minato/test/kit/ruleeval"
 )
 
 // IngressExposure says how other machines reach the Ingress proxy of a Host node. It is zero if there are no Ingresses.

@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"minato/internal/cluster/nodes/ruleeval"
 	"minato/internal/sys/nfnl"
-	"minato/test/kit/ruleeval"
 )
 
 // findBlockedDNSPort reports firewalls that block other machines' DNS queries to Config.DNSZonePort. minato does not

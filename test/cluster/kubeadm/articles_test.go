@@ -12,8 +12,8 @@ import (
 	"minato/test/kit/world"
 )
 
-// TestArticles runs tests of test/e2e/walkthrough here: the steps of three articles about Services, each with the names and
-// addresses of its own cluster.
+// TestArticles runs tests of test/e2e/walkthrough here: the steps of three articles about Services, each with the names
+// and addresses of its own cluster.
 func TestArticles(t *testing.T) {
 	for test, article := range map[string]struct {
 		layout Layout

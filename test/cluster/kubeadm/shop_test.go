@@ -13,8 +13,8 @@ import (
 	"minato/test/kit/world"
 )
 
-// TestShop checks the dashboard against the faults of test/kit/shop. The chart serves everything but NetworkPolicies, which
-// kube-router's engine enforces.
+// TestShop checks the dashboard against the faults of test/kit/shop. The chart serves everything but NetworkPolicies,
+// which kube-router's engine enforces.
 func TestShop(t *testing.T) {
 	layout := Default
 	layout.Compact = true

@@ -51,14 +51,14 @@ func TestAnAddressLeavesALinkWithoutCarrier(t *testing.T) {
 		"sysctl net.ipv4.conf.all.rp_filter=2; nft insert rule inet own last ct status dnat accept")
 	c.expect("doctor", 0, "!firewall", "!rp_filter")
 
-	netnstest.Run(t, client, "ip", "link", "set", lanNode(first), "down")
+	netnstest.Run(t, clientLAN.NS, "ip", "link", "set", lanNode(first), "down")
 	pulled := time.Now()
 	netnstest.Run(t, c.nodes[first].node, "ip", "address", "flush", "dev", "eth1") // as NetworkManager does
 	reachedAt(second)
 	t.Log("the address moved after", time.Since(pulled))
 	c.expect("status -v", 0, "default/web "+lanNode(second)+"$", "link eth1.*no carrier")
 
-	netnstest.Run(t, client, "ip", "link", "set", lanNode(second), "down")
+	netnstest.Run(t, clientLAN.NS, "ip", "link", "set", lanNode(second), "down")
 	c.expect("doctor", 1, lanNode(first)+" is chosen.* its link eth1 has no carrier")
 	c.expect("explain -v "+lanAddress+":80 --from lan", 4, "its link eth1 has no carrier")
 	if got := c.nodes[first].get("127.0.0.1:10249/metrics"); !strings.Contains(got, "minato_address_unannounced{") {
@@ -66,7 +66,7 @@ func TestAnAddressLeavesALinkWithoutCarrier(t *testing.T) {
 	}
 
 	netnstest.Run(t, c.nodes[first].node, "ip", "address", "add", fmt.Sprintf("198.51.100.%d/24", first), "dev", "eth1")
-	netnstest.Run(t, client, "ip", "link", "set", lanNode(first), "up")
+	netnstest.Run(t, clientLAN.NS, "ip", "link", "set", lanNode(first), "up")
 	reachedAt(first)
 }
 

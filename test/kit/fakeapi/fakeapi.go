@@ -1,5 +1,5 @@
-// Package fakeapi is a Kubernetes API server with nothing behind it: what a test sets, it lists and watches, in JSON and
-// protobuf, with streamed lists (KEP-3157) as the real one has them. Clients of the real thing cannot tell, and a
+// Package fakeapi is a Kubernetes API server with nothing behind it: what a test sets, it lists and watches, in JSON
+// and protobuf, with streamed lists (KEP-3157) as the real one has them. Clients of the real thing cannot tell, and a
 // change reaches them as soon as it is set.
 //
 // It validates nothing, by default knows no selectors (every client sees all objects of a resource), forgets

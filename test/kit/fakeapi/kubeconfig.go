@@ -17,8 +17,8 @@ contexts: [{name: c, context: {cluster: c, user: u}}]
 current-context: c
 `
 
-// WriteKubeconfig returns a kubeconfig without credentials for the API at a URL. Every user may read it, because DNS and
-// Ingress pods do not run as root.
+// WriteKubeconfig returns a kubeconfig without credentials for the API at a URL. Every user may read it, because DNS
+// and Ingress pods do not run as root.
 func WriteKubeconfig(t testing.TB, url string) string {
 	t.Helper()
 	file := filepath.Join(testenv.PublicTempDir(t), "kubeconfig")

@@ -1,8 +1,8 @@
 //go:build linux
 
-// Package netnstest builds the networks of tests out of network namespaces: a [LAN] with machines and nodes, pods behind
-// a node, or a host with an internet behind it. None of them is connected to the real network. It also runs commands
-// and echo servers in them.
+// Package netnstest builds the networks of tests out of network namespaces: a [LAN] with machines and nodes, pods
+// behind a node, or a host with an internet behind it. None of them is connected to the real network. It also runs
+// commands and echo servers in them.
 //
 // The package needs privileges and the programs that it runs; see package testenv. It sets up the environment of a
 // test, never the code under test.
