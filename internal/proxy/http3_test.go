@@ -201,14 +201,17 @@ func TestHTTP3CountsForTheLimitOfConnections(t *testing.T) {
 	begins(t, "before", do(t, overQUIC(idle), http.MethodGet, "https://a.test/", nil), "200 web")
 	var others []*connlimit.QUICSlot
 	poll.Until(t, "the idle connection makes room", func() bool {
-		from := netip.AddrFrom4([4]byte{192, 0, 2, byte(len(others))})
-		if slot := limits.Budget.AdmitQUIC(from, func() {}); slot != nil {
+		for {
+			from := netip.AddrFrom4([4]byte{192, 0, 2, byte(len(others))})
+			slot := limits.Budget.AdmitQUIC(from, func() {})
+			if slot == nil {
+				return idle.Context().Err() != nil
+			}
+
 			slot.FinishHandshake(time.Now())
 			slot.BeginRequest()
 			others = append(others, slot)
-			return false
 		}
-		return idle.Context().Err() != nil
 	})
 	begins(t, "at the limit", tryQUIC(t, s.secure, "a.test", nil), "refused")
 	for _, slot := range others[:4] { // a late packet of the refused client may begin a handshake, and take one

@@ -22,8 +22,6 @@ import (
 	"minato/test/kit/testenv"
 )
 
-// The tests of this file compute for a long time in one goroutine, so the race detector would only slow them down.
-
 // survive reads and plans a cluster in which objects come, change and go. The flags are those of ingress-nginx.
 func survive(t *testing.T, c *choices, objects func() []fields, flags ...string) {
 	b := source.NewBuilder()

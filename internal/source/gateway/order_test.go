@@ -13,8 +13,6 @@ import (
 	"minato/test/kit/testenv"
 )
 
-// The tests of this file compute for a long time in one goroutine, so the race detector would only slow them down.
-
 // versions returns a small world: for each object, the documents that it may have. They refer to each other in all ways.
 func versions(t *testing.T) (all [][]string) {
 	const open = "allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: {open: 'yes'}}}}"

@@ -26,7 +26,7 @@ type suiteImage struct {
 
 // suiteImages lists the images of the specs. The programs of suitePrograms are in bin, and upstream's module in source.
 func suiteImages(bin, source string) []suiteImage {
-	source += "/test/cmd/images/"
+	source += "/test/images/"
 	agnhost := []imageFile{
 		{"agnhost", bin + "agnhost", 0o755},
 		{"agnhost-2", "agnhost", 0},

@@ -29,9 +29,9 @@ var suitePrograms = []string{
 	"github.com/onsi/ginkgo/v2/ginkgo",
 	"go.etcd.io/etcd/server/v3",
 	"k8s.io/kubernetes/cmd/kubectl", // of the same version as the specs
-	"k8s.io/kubernetes/test/cmd/images/agnhost",
-	"k8s.io/kubernetes/test/cmd/images/nonewprivs",
-	"k8s.io/kubernetes/test/cmd/images/regression-issue-74839",
+	"k8s.io/kubernetes/test/images/agnhost",
+	"k8s.io/kubernetes/test/images/nonewprivs",
+	"k8s.io/kubernetes/test/images/regression-issue-74839",
 	"k8s.io/sample-apiserver",
 }
 

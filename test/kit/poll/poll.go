@@ -18,7 +18,7 @@ func Until(t testing.TB, what string, holds func() bool) {
 	t.Helper()
 	OK(t, func() error {
 		if !holds() {
-			return errors.New("waiting for " + what)
+			return errors.New("waiting for: " + what)
 		}
 		return nil
 	})

@@ -42,9 +42,14 @@ func RequireBinary(t testing.TB, name string) string {
 // and lifts Go's limit of ten minutes. So a plain `go test ./...` leaves them out.
 func RequireMake(t testing.TB) {
 	t.Helper()
-	if os.Getenv(minatoVariable) == "" {
-		SkipUnsupported(t, "this suite runs only through make, as in `make test-e2e SUITE=walkthrough RUN=TestName`")
+	if os.Getenv(minatoVariable) != "" {
+		return
 	}
+
+	if _, isBenchmark := t.(*testing.B); isBenchmark { // a skipped benchmark prints nothing
+		t.Fatal("this benchmark needs `make build; export " + minatoVariable + "=$PWD/bin/minato`")
+	}
+	SkipUnsupported(t, "this suite runs only through make, as in `make test-e2e SUITE=walkthrough RUN=TestName`")
 }
 
 // minatoVariable is set by make.

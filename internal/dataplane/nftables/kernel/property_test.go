@@ -21,8 +21,6 @@ import (
 	"minato/test/kit/testenv"
 )
 
-// The tests of this file compute for a long time in one goroutine, so the race detector would only slow them down.
-
 // faults makes one commit in ten fail.
 func faults(t *rapid.T) func() nfnltest.Fault {
 	return func() nfnltest.Fault {

@@ -19,8 +19,6 @@ import (
 	"minato/test/kit/testenv"
 )
 
-// This property runs without the race detector, like that of property_test.go.
-
 // genShared generates a Service whose port has up to three shares, or none.
 func genShared(t *rapid.T) *model.Service {
 	s := web("front", 1, "10.244.1.2")
