@@ -179,11 +179,8 @@ func (w *world) replaceAPI(h http.HandlerFunc) {
 // useUnknownCertificate serves the API over TLS, with a certificate that the kubeconfig does not trust.
 func (w *world) useUnknownCertificate() {
 	w.t.Helper()
-	listener, err := w.node.Listen(w.t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		w.t.Fatal(err)
-	}
-
+	w.stopAPI()
+	listener := fakeapi.Listen(w.t, w.node, "127.0.0.1:6443")
 	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: w.api}}
 	server.StartTLS()
 	w.t.Cleanup(server.Close)

@@ -47,8 +47,8 @@ var (
 func newDrainWorld(t *testing.T) *drainWorld {
 	w := &drainWorld{world: newWorld(t), accepted: make(chan net.Conn, 100)}
 	w.remote, w.behind = w.beyond("remote", "10.244.3.", "fd00:244:3::"), w.beyond("behind", "192.0.2.", "2001:db8::")
-	netnstest.Shell(w.t, w.outside, "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1", `nft add table inet firewall {
-		chain forward { type filter hook forward priority 0 ; ct state invalid drop ; } ; }`)
+	netnstest.Shell(w.t, w.outside, "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1", `nft 'add table inet firewall {
+		chain forward { type filter hook forward priority 0 ; ct state invalid drop ; } ; }'`)
 	w.report = func(problem string) { t.Error(problem) }
 	w.startDrainer()
 	servers := []netns.NS{w.pod(2), w.pod(3), w.remote}
@@ -237,8 +237,8 @@ func TestClientsOfADeadNodeAreReset(t *testing.T) {
 	for _, s := range slices.Concat(all[:2], all[18:]) {
 		io.WriteString(s.client, "a query")
 	}
-	netnstest.Shell(w.t, w.pod(9), `nft add table inet lossy { chain input { type filter hook input priority 0 ;
-		tcp flags syn drop ; } ; }`) // it loses the first probe
+	netnstest.Shell(w.t, w.pod(9), `nft 'add table inet lossy { chain input { type filter hook input priority 0 ;
+		tcp flags syn drop ; } ; }'`) // it loses the first probe
 	w.database(1, nil)
 	for _, s := range all {
 		w.expectReset(s.client)
@@ -308,9 +308,9 @@ func TestAClientThatGetsNoResetIsNotReportedAsEnded(t *testing.T) {
 	reachable := w.connect(w.pod(2), nil, "10.96.0.1:80")
 	w.connect(w.pod(8), nil, "10.96.0.1:80")
 	writer := w.connect(w.pod(9), nil, "10.96.0.1:80")
-	netnstest.Shell(w.t, w.pod(8), "nft add table ip deaf { chain input { type filter hook input priority 0 ; policy drop ; } ; }")
-	netnstest.Shell(w.t, w.node, `nft add table ip firewall { chain output { type filter hook output priority 0 ;
-		ip daddr 10.244.1.9 drop ; } ; }`)
+	netnstest.Shell(w.t, w.pod(8), "nft 'add table ip deaf { chain input { type filter hook input priority 0 ; policy drop ; } ; }'")
+	netnstest.Shell(w.t, w.node, `nft 'add table ip firewall { chain output { type filter hook output priority 0 ;
+		ip daddr 10.244.1.9 drop ; } ; }'`)
 
 	w.database(1, nextBackend)
 	w.expectReset(reachable.client)

@@ -21,13 +21,7 @@ type Endpoint struct {
 // chooses a free port.
 func Serve(t testing.TB, machine netns.NS, address string, api http.Handler) *Endpoint {
 	t.Helper()
-	// After a Stop, a child of a parallel test may have the old socket between its fork and exec.
-	var listener net.Listener
-	poll.OK(t, func() (err error) {
-		listener, err = machine.Listen(t.Context(), "tcp", address)
-		return err
-	})
-
+	listener := Listen(t, machine, address)
 	e := &Endpoint{URL: "http://" + listener.Addr().String(), server: &http.Server{Handler: api}}
 	e.Kubeconfig = WriteKubeconfig(t, e.URL)
 	go e.server.Serve(listener) // returns after Stop
@@ -37,3 +31,14 @@ func Serve(t testing.TB, machine netns.NS, address string, api http.Handler) *En
 
 // Stop closes the address and all its connections.
 func (e *Endpoint) Stop() { e.server.Close() }
+
+// Listen opens an address that may have been in use a moment ago. A child of a parallel test can still have the old
+// socket, between its fork and its exec.
+func Listen(t testing.TB, machine netns.NS, address string) (listener net.Listener) {
+	t.Helper()
+	poll.OK(t, func() (err error) {
+		listener, err = machine.Listen(t.Context(), "tcp", address)
+		return err
+	})
+	return listener
+}
