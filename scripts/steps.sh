@@ -8,24 +8,23 @@ slots=$((cpus + 2))          # packages at a time; many of them wait for sockets
 owner=${MINATO_TEST_OWNER:-} # the user for whom root runs the tests
 
 # tested prints the packages that match the patterns and have tests.
-tested() { go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' "$@"; }
+tested() { go list -find -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' "$@"; }
 # The first two mostly wait, and for minutes. So the others run beside them.
 unit_packages() {
   tested ./internal/cluster/nodes ./internal/proxy ./{cmd,deploy,examples,internal,test/unit,test/cmd,test/kit}/...
 }
-# quick_packages are those of `make test`. It leaves out the test kit, the embedded cluster, and all else that links
+# `make test` has the Service layer and what explains it. The other directories need Helm or containerd, or link
 # k8s.io/kubernetes, which takes minutes to compile.
-quick_packages() {
-  go list -test -f '{{.ImportPath}} {{join .Deps " "}}' $(unit_packages) |
-    sed -nE '\, k8s\.io/kubernetes/,d; \,^minato/(test/kit|internal/cluster)/,d; s/^(\S+)\.test .*/\1/p'
-}
-other_packages() { unit_packages | grep -vxF "$(quick_packages)"; }
-# race_packages are the quick ones that have goroutines or locks. The commands mostly compute, which takes ten times as
-# long with the race detector.
+slow_directories='^minato/(internal/(cli|migrate|run|gather|statuswriter|cluster)|test/kit)(/|$)'
+quick_packages() { unit_packages | grep -vE "$slow_directories"; }
+other_packages() { unit_packages | grep -E "$slow_directories"; }
+# race_packages are those with goroutines or locks. It leaves out what links the API server or mostly computes, because
+# that takes minutes with the race detector; test/stress/race runs it.
 race_packages() {
   local concurrent='^\s*go [a-z(]|\.Go\(|AfterFunc\(|sync\.(RW)?Mutex|atomic\.'
-  concurrent=$(grep -rlE --include='*.go' --exclude-dir=cli "$concurrent" internal | sed 's,^,minato/,; s,/[^/]*$,,')
-  quick_packages | grep -xF "$concurrent"
+  concurrent=$(grep -rlE --include='*.go' "$concurrent" internal | sed 's,^,minato/,; s,/[^/]*$,,')
+  unit_packages | grep -xF "$concurrent" |
+    grep -vE '^minato/internal/(cli|migrate|run|cluster|statuswriter/gateway|gather/manifest|dns/corefile)(/|$)'
 }
 
 install_helm() { scripts/helm 3 >/dev/null && scripts/helm 4 >/dev/null; }

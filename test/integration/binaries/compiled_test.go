@@ -22,26 +22,30 @@ func script(t *testing.T, line string) []string {
 	return strings.Fields(string(out))
 }
 
-func TestTheAPIServerIsNotCompiledForTheRaceDetector(t *testing.T) {
+// linking returns those of the packages whose tests link the API server.
+func linking(t *testing.T, packages ...string) string {
 	const linksIt = `{{$p := .}}{{range .Deps}}{{if eq . "k8s.io/apiserver/pkg/server"}}{{$p.ImportPath}}{{end}}{{end}}`
-	list := []string{"list", "-test", "-f", linksIt}
-	if found := goCommand(t, nil, append(list, script(t, "race_packages")...)...); found != "" {
+	return goCommand(t, nil, append([]string{"list", "-test", "-f", linksIt}, packages...)...)
+}
+
+func TestTheAPIServerIsNotCompiledForTheRaceDetector(t *testing.T) {
+	if found := linking(t, script(t, "race_packages")...); found != "" {
 		t.Errorf("leave these out of race_packages in scripts/steps.sh:\n%s", found)
 	}
-	if goCommand(t, nil, append(list, module+"internal/cluster/apiserver")...) == "" {
+	if linking(t, module+"internal/cluster/apiserver") == "" {
 		t.Error("the API server was not found in its own package, so this test checks nothing")
 	}
 }
 
 func TestTheQuickTestsCoverEveryJobWithoutTheAPIServer(t *testing.T) {
 	quick := script(t, "quick_packages")
-	for pkg, want := range map[string]bool{
-		"dataplane/nftables/kernel": true, "dns/server": true, "proxy": true, "loadbalancer/ipam": true,
-		"inspect/explain": true, "cluster/apiserver": false, "statuswriter/gateway": false,
-	} {
-		if got := slices.Contains(quick, module+"internal/"+pkg); got != want {
-			t.Errorf("`make test` has %s: %t, want %t", pkg, got, want)
+	for _, pkg := range []string{"dataplane/nftables/kernel", "dns/server", "proxy", "loadbalancer/ipam", "inspect/explain"} {
+		if !slices.Contains(quick, module+"internal/"+pkg) {
+			t.Errorf("`make test` lacks %s", pkg)
 		}
+	}
+	if found := linking(t, quick...); found != "" {
+		t.Errorf("add these to slow_directories in scripts/steps.sh:\n%s", found)
 	}
 }
 

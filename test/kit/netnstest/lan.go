@@ -84,8 +84,9 @@ func AddPodAddr(t testing.TB, node, pod netns.NS, name, addr, gateway string) {
 	addAddr(t, node, name, hostPrefix(gateway))
 	addAddr(t, pod, "eth0", hostPrefix(addr))
 
-	Shellf(t, node, "ip route add %s dev %s", addr, name)
-	Shellf(t, pod, "ip route add %s dev eth0; ip route add default via %[1]s dev eth0", gateway)
+	Run(t, node, "ip", "route", "add", addr, "dev", name)
+	Run(t, pod, "ip", "route", "add", gateway, "dev", "eth0")
+	Run(t, pod, "ip", "route", "add", "default", "via", gateway, "dev", "eth0")
 }
 
 func hostPrefix(text string) netip.Prefix {

@@ -8,18 +8,20 @@ import (
 	"strings"
 )
 
-// Build compiles a package into a static binary, and calls [TrackSources] for it.
-func Build(file, pkg string, flags ...string) error {
-	if _, err := runGo(slices.Concat([]string{"build", "-o", file}, flags, []string{pkg})...); err != nil {
+// Build compiles a package into a static binary. The test's cached result then depends on the binary's sources.
+func Build(file, pkg string, flags ...string) error { return buildIn(".", file, pkg, flags) }
+
+func buildIn(dir, file, pkg string, flags []string) error {
+	if _, err := runGo(dir, slices.Concat([]string{"build", "-o", file}, flags, []string{pkg})...); err != nil {
 		return err
 	}
-	return TrackSources(pkg)
+	return trackSources(dir, pkg)
 }
 
-// TrackSources makes the test's cached result depend on the sources of a binary that it starts. Go's test cache only
-// tracks the files that the test process opens, so it would miss a change in the binary.
-func TrackSources(pkg string) error {
-	sources, err := runGo("list", "-deps", "-f", `{{if and .Module .Module.Main}}{{.Module.GoMod}}
+// trackSources opens the sources of a package. Go's test cache only tracks the files that the test process opens, so it
+// would miss a change in a binary that the test starts.
+func trackSources(dir, pkg string) error {
+	sources, err := runGo(dir, "list", "-deps", "-f", `{{if and .Module .Module.Main}}{{.Module.GoMod}}
 {{.Dir}}{{range .EmbedFiles}}
 {{$.Dir}}/{{.}}{{end}}{{end}}`, pkg)
 	if err != nil {
@@ -36,9 +38,10 @@ func TrackSources(pkg string) error {
 	return nil
 }
 
-func runGo(args ...string) (string, error) {
+func runGo(dir string, args ...string) (string, error) {
 	var problems strings.Builder
 	cmd := exec.Command("go", args...)
+	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	cmd.Stderr = &problems
 	out, err := cmd.Output()

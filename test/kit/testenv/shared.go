@@ -17,12 +17,13 @@ const buildTimeout = 20 * time.Minute
 // BuildShared is like [Build], for a binary that several suites use. It returns a path below bin/test in the checkout.
 // Go leaves that file alone while it is up to date, so only the first suite pays for linking it.
 func BuildShared(pkg string, flags ...string) (string, error) {
-	top, err := runGo("list", "-m", "-f", "{{.Dir}}", "minato")
+	out, err := runGo(".", "list", "-m", "-f", "{{.Dir}}", "minato")
 	if err != nil {
 		return "", err
 	}
 
-	file := filepath.Join(strings.TrimSpace(top), "bin", "test", path.Base(pkg))
+	top := strings.TrimSpace(out)
+	file := filepath.Join(top, "bin", "test", path.Base(pkg))
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return "", err
 	}
@@ -37,5 +38,10 @@ func BuildShared(pkg string, flags ...string) (string, error) {
 	}
 	defer lock.Close()
 
-	return file, Build(file, pkg, flags...)
+	// A suite with a module of its own builds minato's programs with minato's module, and others with its own.
+	dir := "."
+	if strings.HasPrefix(pkg, "minato/") {
+		dir = top
+	}
+	return file, buildIn(dir, file, pkg, flags)
 }
