@@ -100,7 +100,7 @@ func start(t testing.TB, change func(*Config)) *world {
 			t.Errorf("the policy that all namespaces share has become %+v", model.DefaultRoutePolicy)
 		}
 		if t.Failed() {
-			t.Logf("the engine is %q", engine)
+			t.Logf("this run used the HTTP engine %q", engine)
 		}
 	})
 	if change != nil {

@@ -13,6 +13,9 @@
 // test, even if the test is killed. All images come from a registry on the machine outside, which is no Node. A Layout
 // chooses other nodes, kubeadm's add-ons, dual stack, several control planes or the real Flannel.
 //
+// clusterip_test.go has the smallest test: NewWith starts a cluster, pushAgent and installChart install minato, and
+// Kubectl and Machine.Eventually use it.
+//
 // TestTable compares minato with kube-proxy and CoreDNS. In most other tests, clients use the Services all the time
 // while the test changes something, and no connection may fail; see clients_test.go.
 //

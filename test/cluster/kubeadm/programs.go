@@ -209,6 +209,8 @@ func upstream(t testing.TB, field string) string {
 
 func goCommand(t testing.TB, args ...string) string {
 	t.Helper()
+	t.Log("go", strings.Join(args, " ")) // a first build takes minutes
+
 	cmd := exec.Command("go", args...)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	cmd.Stderr = os.Stderr
