@@ -156,7 +156,7 @@ test-e2e: under-test ## `minato up` with real pods, browsers and applications; I
 test-oracle: | toolchain ## comparisons with kube-proxy, CoreDNS, ingress-nginx, Traefik and h2spec
 test-cluster: under-test ## clusters of kubeadm (needs micromamba); HOLD=1 keeps each cluster until Ctrl+C
 test-vm: under-test ## Debian's kernels and whole systems in QEMU
-test-stress: under-test ## random changes, kills, power cuts, 120 agents, fuzzing and the race detector
+test-stress: $(CNI) $(CRDS) ## random changes, kills, power cuts, 120 agents, fuzzing and the race detector
 
 $(TIERS:%=test-%): test-%:
 	@scripts/test-tier $* $(if $(HOLD),-hold) $(FLAGS)

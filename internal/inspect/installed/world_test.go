@@ -81,7 +81,7 @@ func reporting(r report.Pod, more map[string]string) podapi.Process {
 
 var proxy = report.Pod{Version: "v2", EnabledComponents: []string{"proxy"}, Serving: true, NumServices: 7}
 
-// guarded is a pod for which an admission policy forbids pods/exec.
+// guarded answers like a pod in which an admission policy forbids pods/exec.
 func guarded(_ []string, _ io.Reader, _, errs io.Writer) int {
 	fmt.Fprintln(errs, "a policy denied the request")
 	return 1

@@ -46,9 +46,6 @@ type Client struct {
 
 var clientAddrs = map[bool]string{false: "172.30.0.8", true: "fd00:172:30::8"}
 
-// forward makes a machine route packets.
-const forward = "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1"
-
 // attach returns a namespace behind a router, which has the addresses that end in 1. Its own end in 2.
 func attach(t testing.TB, router netns.NS, name, net4, net6 string) netns.NS {
 	ns := netnstest.NewNamespace(t, name)
@@ -73,8 +70,9 @@ func NewClient(t testing.TB, lan netns.NS, bridge string) Client {
 	c := Client{NS: netnstest.NewNamespace(t, "client")}
 	netnstest.AddVethPair(t, c.NS, "eth0", clientAddrs[false]+"/24", lan, ClientPort, "")
 	netnstest.Shellf(t, lan, "ip link set %s master %s", ClientPort, bridge)
-	netnstest.Shell(t, c.NS, "ip address add "+clientAddrs[true]+"/64 dev eth0 nodad", forward)
+	netnstest.Shell(t, c.NS, "ip address add "+clientAddrs[true]+"/64 dev eth0 nodad")
 
+	netnstest.Shell(t, c.NS, "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1")
 	c.behind = attach(t, c.NS, "behind", "192.0.2.", "2001:db8::")
 	netnstest.Shellf(t, c.NS, `for to in 192.0.2.2 2001:db8::2; do ip route add $to dev behind mtu lock 1280; done
 		nft 'add table inet router { chain out { type nat hook postrouting priority 100; iifname behind masquerade; }; }'`)

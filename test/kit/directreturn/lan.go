@@ -77,11 +77,11 @@ func (l *LAN) addNode(i int) *Node {
 	t, name := l.t, fmt.Sprint("node", i)
 	net4, net6 := fmt.Sprintf("10.244.%d.", i), fmt.Sprintf("fd00:244:%d::", i)
 	addr4, addr6 := fmt.Sprint("172.30.0.", 10+i), fmt.Sprint("fd00:172:30::", 10+i)
-	n := &Node{t: t, NS: l.Switch.AddMachine(name, addr4+"/24", addr6+"/64")}
+	n := &Node{t: t, NS: l.Switch.AddNode(name, addr4+"/24", addr6+"/64")}
 	n.Node = &model.Node{Name: name, Ready: true, Netns: n.NS.Path(),
 		Addrs:    []netip.Addr{netip.MustParseAddr(addr4), netip.MustParseAddr(addr6)},
 		PodCIDRs: []netip.Prefix{netip.MustParsePrefix(net4 + "0/24"), netip.MustParsePrefix(net6 + "/64")}}
-	netnstest.Shell(t, n.NS, forward, "sysctl -qw net.ipv4.conf.all.rp_filter=1")
+	netnstest.Shell(t, n.NS, "sysctl -qw net.ipv4.conf.all.rp_filter=1")
 
 	n.Pods = attach(t, n.NS, fmt.Sprint("pods", i), net4, net6)
 	for pod := range 4 {
