@@ -34,7 +34,7 @@ import (
 	"minato/internal/agent/podcontrol"
 	"minato/internal/apply"
 	"minato/internal/apply/status"
-	"minato/internal/loadbalancer/announce/heartbeat"
+	"minato/internal/liveness/heartbeat"
 	"minato/internal/model"
 	"minato/internal/node"
 	"minato/internal/proxy/spool"

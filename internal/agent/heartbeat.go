@@ -9,11 +9,11 @@ import (
 	"sync/atomic"
 
 	"minato/internal/apply"
-	"minato/internal/loadbalancer/announce/heartbeat"
+	"minato/internal/liveness/deadnodes"
+	"minato/internal/liveness/heartbeat"
 	"minato/internal/loadbalancer/announce/lan"
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/statuswriter/deadnodes"
 	"minato/internal/sys/netns"
 )
 
@@ -116,7 +116,7 @@ func (a *agent) awaitClusterSynced(ctx context.Context) {
 }
 
 // newHeartbeatMemberLister returns a function that lists the nodes to exchange heartbeats with, or nil if there are
-// more than model.MaxHeartbeatNodes. The function is called for every heartbeat, so it caches the list per snapshot.
+// more than model.MaxSmallClusterNodes. The function is called for every heartbeat, so it caches the list per snapshot.
 func (a *agent) newHeartbeatMemberLister() func() []heartbeat.Member {
 	type cachedList struct {
 		snapshot *model.Snapshot
@@ -140,7 +140,7 @@ func (a *agent) newHeartbeatMemberLister() func() []heartbeat.Member {
 					NoAgent:   snapshot.LacksAgent(n.Name),
 				})
 			}
-			if len(list.members) > model.MaxHeartbeatNodes {
+			if len(list.members) > model.MaxSmallClusterNodes {
 				list.members = nil
 				break
 			}

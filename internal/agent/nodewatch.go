@@ -9,7 +9,6 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source/kube"
-	"minato/internal/source/nodelist"
 	"minato/internal/statuswriter"
 )
 
@@ -57,7 +56,7 @@ func (s *nodeWatchScope) canWatchLocalOnly(ctx context.Context, ranges []netip.P
 	total, overlapping, err := kube.CountNodes(ctx, s.api.Client, func(n *model.Node) bool {
 		return rangesOverlapNode(ranges, n)
 	})
-	s.watchesLocalNodeOnly = err == nil && total > nodelist.MaxSmallClusterNodes && overlapping == 0
+	s.watchesLocalNodeOnly = err == nil && total > model.MaxSmallClusterNodes && overlapping == 0
 	if !s.watchesLocalNodeOnly { // err needs no logging, because the Node watch logs its own errors
 		close(s.allNodesNeeded)
 	}

@@ -179,7 +179,7 @@ var rules = []struct {
 		func(s source, imp string) bool {
 			return strings.HasPrefix(imp, "k8s.io/") &&
 				!within(s.pkg, "internal/source", "internal/statuswriter", "internal/cluster", "internal/cli/kubectl",
-					"internal/gather", "internal/migrate", "internal/inspect/podexec", "test", "bench") &&
+					"internal/gather", "internal/migrate", "internal/inspect/podexec", "internal/liveness/deadnodes", "test", "bench") &&
 				s.pkg != "internal/inspect/verify" &&
 				s.pkg != "internal/inspect/liveprobe/incluster" && s.pkg != "internal/inspect/installed"
 		},
@@ -244,7 +244,7 @@ var rules = []struct {
 		func(s source, imp string) bool {
 			return within(s.pkg, "internal/model", "internal/source", "internal/apply", "internal/dataplane", "internal/dns",
 				"internal/loadbalancer/announce", "internal/route", "internal/loadbalancer/health", "internal/inspect/explain", "internal/apply/status",
-				"internal/node", "internal/gather", "internal/agent") &&
+				"internal/node", "internal/gather", "internal/agent", "internal/liveness") &&
 				within(strings.TrimPrefix(imp, module), "internal/cluster", "internal/run/instance", "internal/run", "internal/cli")
 		},
 	},

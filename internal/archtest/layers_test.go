@@ -11,8 +11,8 @@ import (
 // two folders import each other.
 var folders = []string{
 	"archtest", "cli", "migrate", "run", "agent", "node", "inspect",
-	"gather", "statuswriter", "source", "cluster", "proxy", "route", "loadbalancer", "dns", "dataplane", "apply",
-	"model", "text", "sys",
+	"gather", "liveness", "statuswriter", "source", "cluster", "proxy", "route", "loadbalancer", "dns", "dataplane",
+	"apply", "model", "text", "sys",
 }
 
 // folderOf returns the folder below internal that holds a package, or "" for a package elsewhere.

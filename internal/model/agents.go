@@ -10,9 +10,9 @@ import (
 // show which nodes have a live agent.
 const AgentServiceName = "minato-agent"
 
-// MaxHeartbeatNodes is the largest cluster in which every agent sends heartbeats to all others, which does not scale
-// further. In a larger cluster, each node has a few observers.
-const MaxHeartbeatNodes = 100
+// MaxSmallClusterNodes is the largest cluster in which every agent watches all Nodes, and sends heartbeats to all other
+// agents. Neither scales further.
+const MaxSmallClusterNodes = 100
 
 // maxLeaderCandidates is the number of agents that take part in leader election.
 const maxLeaderCandidates = 5

@@ -19,7 +19,7 @@ import (
 	"minato/internal/apply"
 	"minato/internal/apply/status"
 	"minato/internal/cluster/kubelet"
-	"minato/internal/loadbalancer/announce/heartbeat"
+	"minato/internal/liveness/heartbeat"
 	"minato/internal/model"
 	"minato/internal/node"
 	"minato/internal/source"

@@ -25,9 +25,6 @@ import (
 )
 
 const (
-	// MaxSmallClusterNodes is the largest cluster in which agents always watch all Nodes, because that is cheap.
-	MaxSmallClusterNodes = 100
-
 	// HeaderName is the name of the ConfigMap that holds the Header.
 	HeaderName = "minato-node-list"
 	// NumShards is the number of ConfigMaps that hold the nodes. A change of a node sends one of them to every agent.

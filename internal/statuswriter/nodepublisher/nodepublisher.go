@@ -85,7 +85,7 @@ func (p *Publisher) Publish(ctx context.Context, now time.Time) error {
 
 	var nodes []*model.Node
 	p.Builder.Update(func(b *source.Batch) { nodes = b.Nodes.Sorted() })
-	isLarge := len(nodes) > nodelist.MaxSmallClusterNodes
+	isLarge := len(nodes) > model.MaxSmallClusterNodes
 	renew := now.Sub(p.renewedAt) >= nodelist.RenewInterval
 
 	// Write the shards before the header, so that agents never switch to an outdated list.

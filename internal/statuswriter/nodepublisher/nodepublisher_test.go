@@ -35,7 +35,7 @@ import (
 const (
 	namespace      = "minato-system"
 	controllerNode = "node0"
-	large          = nodelist.MaxSmallClusterNodes + 1
+	large          = model.MaxSmallClusterNodes + 1
 )
 
 // cluster is an API and a controller. The controller publishes only when the test says so.
@@ -184,7 +184,7 @@ func TestAnAgentGetsTheSameNodesAsFromAFullWatch(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
-			const permanent = nodelist.MaxSmallClusterNodes - 1
+			const permanent = model.MaxSmallClusterNodes - 1
 			c := newCluster(t, permanent)
 			a := c.startAgent(fmt.Sprint("node", seed%2), c.api.ServeHTTP) // with or without the controller
 			c.run(func(ctx context.Context) { expectNoGap(ctx, t, a.Builder, permanent) })

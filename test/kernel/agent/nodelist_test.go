@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"minato/internal/model"
 	"minato/internal/source/nodelist"
 	"minato/test/kit/netnstest"
 	"minato/test/kit/podapi"
@@ -42,7 +43,7 @@ func (w *world) nodeListHeader() (nodelist.Header, error) {
 func TestInALargeClusterAnAgentNeverRequestsAllNodes(t *testing.T) {
 	c := newInstallation(t, 2)
 	c.api.SetEmptyNodeList("minato-system")
-	for machine := 30; machine < 30+nodelist.MaxSmallClusterNodes; machine++ {
+	for machine := 30; machine < 30+model.MaxSmallClusterNodes; machine++ {
 		c.api.Set(nodeWithStatus(machine, corev1.ConditionFalse))
 	}
 

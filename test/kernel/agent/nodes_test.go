@@ -21,7 +21,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/scheme"
 
-	"minato/internal/statuswriter/deadnodes"
+	"minato/internal/liveness/deadnodes"
 	"minato/test/kit/agenttest"
 	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"

@@ -15,8 +15,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/dataplane/nftables/kernel"
+	"minato/internal/liveness/heartbeat"
 	"minato/internal/loadbalancer/announce/bgp"
-	"minato/internal/loadbalancer/announce/heartbeat"
 	"minato/test/kit/agenttest"
 	"minato/test/kit/netnstest"
 	"minato/test/kit/poll"

@@ -30,10 +30,10 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
-	"minato/internal/loadbalancer/announce/heartbeat/observer"
+	"minato/internal/liveness/deadnodes"
+	"minato/internal/liveness/observer"
 	"minato/internal/model"
 	"minato/internal/source/kube"
-	"minato/internal/statuswriter/deadnodes"
 	"minato/internal/sys/netns"
 	"minato/test/kit/agenttest"
 	"minato/test/kit/apiservertest"
@@ -45,7 +45,7 @@ import (
 var (
 	agents   = flag.Int("agents", 120, "how many agents TestFailures runs")
 	idleTime = flag.Duration("idle", 0, "how long to measure the CPU time of idle agents")
-	minNodes = flag.Int("nodes", model.MaxHeartbeatNodes+1, "add Nodes without agents up to this number")
+	minNodes = flag.Int("nodes", model.MaxSmallClusterNodes+1, "add Nodes without agents up to this number")
 )
 
 const (

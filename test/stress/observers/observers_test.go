@@ -179,7 +179,7 @@ func TestGrowingShrinkingAndRollingBack(t *testing.T) {
 }
 
 func growShrinkAndRollBack(t *testing.T, kind installation) {
-	const limit = model.MaxHeartbeatNodes
+	const limit = model.MaxSmallClusterNodes
 	c := newCluster(t, kind, 12, limit)
 	c.awaitOneAnnouncer()
 	time.Sleep(5 * time.Second)
@@ -230,7 +230,7 @@ func growShrinkAndRollBack(t *testing.T, kind installation) {
 
 // Without a verdict, a connection to a dead node is reset only when its Node is deleted.
 func TestAVerdictLetsConnectionsToADeadNodeBeReset(t *testing.T) {
-	c := newCluster(t, chart, 12, model.MaxHeartbeatNodes+1)
+	c := newCluster(t, chart, 12, model.MaxSmallClusterNodes+1)
 	client, victim := c.nodes[0], c.nodes[1]
 
 	// The pod never accepts, so its connections stay open.

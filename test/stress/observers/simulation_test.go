@@ -17,7 +17,7 @@ func TestFiveThousandSimulatedNodes(t *testing.T) {
 
 	const test = "TestSimulatedFaultsCauseNoFalseVerdict"
 	out, err := exec.Command("go", "test", "-count=1", "-v", "-timeout=0", "-run="+test,
-		"minato/internal/loadbalancer/announce/heartbeat/observer", "-seeds=10", "-nodes=5000", "-simulate=10m").CombinedOutput()
+		"minato/internal/liveness/observer", "-seeds=10", "-nodes=5000", "-simulate=10m").CombinedOutput()
 
 	t.Log(string(out))
 	if err != nil || !strings.Contains(string(out), "--- PASS: "+test) {

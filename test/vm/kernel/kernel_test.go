@@ -22,7 +22,7 @@ var suites = []guest.Suite{
 		"TestSourceRangesCloseEveryExternalAddressToStrangers", "TestAGuardedNodePortFollowsTheNodesAndSurvivesARestart"}},
 	{Package: "minato/internal/loadbalancer/announce/relay",
 		Tests: []string{"TestAConnectionGoesOnWhenItsAddressMoves", "TestAFlushedSetIsRestored"}},
-	{Package: "minato/internal/loadbalancer/announce/heartbeat",
+	{Package: "minato/internal/liveness/heartbeat",
 		Tests: []string{"TestObserversTellAPulledCableFromAHandover", "TestANodeWithoutItsAgentSaysSo"}},
 	{Package: "minato/test/kernel/dsr",
 		Tests: []string{"TestConnectionsSurviveTheAnnouncingNode", "TestPacketTooBigFindsItsConnection",

@@ -66,7 +66,7 @@ func TestArm64(t *testing.T) {
 		{Package: "minato/internal/dns", Skip: "TestDocumentedExample"}} // the guest has no docs
 	for _, name := range []string{"sys/xtables", "dataplane/nftables", "dataplane/nftables/assign",
 		"dataplane/nftables/rules", "dataplane/nftables/kernel", "loadbalancer/announce/lan",
-		"loadbalancer/announce/heartbeat", "dns/batch", "dns/server", "inspect/flows"} {
+		"liveness/heartbeat", "dns/batch", "dns/server", "inspect/flows"} {
 		suites = append(suites, guest.Suite{Package: "minato/internal/" + name})
 	}
 	m := machine{bootWithSuites(t, guest.Debian12Arm, suites)}

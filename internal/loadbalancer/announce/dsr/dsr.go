@@ -233,7 +233,7 @@ func (a *Applier) shouldKeepInheritedRules(next *model.Snapshot) bool {
 
 	// Start the warm-up when the previous process is gone, and the snapshot contains heartbeat states. A large cluster
 	// has none for healthy nodes.
-	heartbeatsStarted := len(next.Peers) > 0 || next.NodeCount() > model.MaxHeartbeatNodes
+	heartbeatsStarted := len(next.Peers) > 0 || next.NodeCount() > model.MaxSmallClusterNodes
 	if a.cfg.PredecessorDone == nil && a.warmupStartedAt.IsZero() && heartbeatsStarted {
 		a.warmupStartedAt = time.Now()
 	}

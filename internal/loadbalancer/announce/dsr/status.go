@@ -22,9 +22,9 @@ func (a *Applier) findFallbackReason(family *familyState, announcement *announce
 		return announcement.Reason.String()
 	case a.unsupportedErr != nil:
 		return a.unsupportedErr.Error()
-	case a.snapshot.NodeCount() > model.MaxHeartbeatNodes:
+	case a.snapshot.NodeCount() > model.MaxSmallClusterNodes:
 		return fmt.Sprintf("it does not exchange heartbeats with all nodes in a cluster of more than %d nodes",
-			model.MaxHeartbeatNodes)
+			model.MaxSmallClusterNodes)
 	}
 	return family.linkFallbackReason(announcement)
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"sync"
 
-	"minato/internal/loadbalancer/announce/heartbeat/observer"
+	"minato/internal/liveness/observer"
 	"minato/internal/model"
 )
 

@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 
-	"minato/internal/loadbalancer/announce/heartbeat"
+	"minato/internal/liveness/heartbeat"
 	"minato/internal/model"
 )
 

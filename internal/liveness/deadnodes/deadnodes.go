@@ -29,7 +29,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"minato/internal/loadbalancer/announce/heartbeat/observer"
+	"minato/internal/liveness/observer"
 	"minato/internal/model"
 	"minato/internal/source/kube"
 	"minato/internal/sys/wake"

@@ -17,8 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	clienttesting "k8s.io/client-go/testing"
 
-	"minato/internal/loadbalancer/announce/heartbeat"
-	"minato/internal/loadbalancer/announce/heartbeat/observer"
+	"minato/internal/liveness/heartbeat"
+	"minato/internal/liveness/observer"
 	"minato/internal/model"
 )
 

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"minato/internal/loadbalancer/announce/heartbeat/observer"
+	"minato/internal/liveness/observer"
 	"minato/internal/model"
 	"minato/test/kit/netnstest"
 	"minato/test/kit/poll"
@@ -70,7 +70,7 @@ func largeCluster(members ...Member) Config {
 		for _, m := range members {
 			e.SetNode(&model.Node{Name: m.Name, Addrs: []netip.Addr{m.Addr}, Ready: true})
 		}
-		for i := range model.MaxHeartbeatNodes {
+		for i := range model.MaxSmallClusterNodes {
 			e.SetNode(&model.Node{Name: fmt.Sprint("absent", i)})
 		}
 	})

@@ -17,7 +17,7 @@
 // The result is added to the agent's snapshots (model.Peer). Package announce then moves addresses, and model.Select
 // skips the endpoints of dead nodes.
 //
-// Sending to every other agent does not scale. Above model.MaxHeartbeatNodes, package observer decides instead, and
+// Sending to every other agent does not scale. Above model.MaxSmallClusterNodes, package observer decides instead, and
 // this package only carries its messages.
 //
 // # Messages
@@ -71,7 +71,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"minato/internal/loadbalancer/announce/heartbeat/observer"
+	"minato/internal/liveness/observer"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"minato/internal/loadbalancer/announce/heartbeat/observer"
+	"minato/internal/liveness/observer"
 	"minato/internal/model"
 )
 
@@ -21,7 +21,7 @@ type VerdictStore interface {
 	Clear()
 }
 
-// observation is the state of the heartbeats in a cluster of more than model.MaxHeartbeatNodes. Heartbeat.mu guards it.
+// observation is the state of the heartbeats in a cluster of more than model.MaxSmallClusterNodes. Heartbeat.mu guards it.
 type observation struct {
 	ring      observer.Ring
 	agent     *observer.Agent
@@ -49,7 +49,7 @@ func (h *Heartbeat) VerdictHold() (reason string, nodes []string) {
 
 // needsObservers reports whether the cluster is too large for heartbeats between all members.
 func (h *Heartbeat) needsObservers(members []Member) bool {
-	return h.cfg.Snapshot != nil && len(members) == 0 && h.cfg.Snapshot().NodeCount() > model.MaxHeartbeatNodes
+	return h.cfg.Snapshot != nil && len(members) == 0 && h.cfg.Snapshot().NodeCount() > model.MaxSmallClusterNodes
 }
 
 // observe runs a round of package observer if one is due, and returns the published verdicts as a Membership. The
