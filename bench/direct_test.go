@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/model"
 	"minato/test/kit/directreturn"
+	"minato/test/kit/livenesstest"
 )
 
 // BenchmarkDirectHop compares a connection that the announcing node passes on with one of plain Local, in turns. The
@@ -64,7 +65,7 @@ func BenchmarkDirectChange(b *testing.B) {
 				node.Apply(l.Snapshot)
 			}
 			start = time.Now()
-			node.Apply(l.Snapshot.WithPeers(l.Snapshot.Peers[:2]))
+			node.Apply(livenesstest.WithPeers(l.Snapshot, l.Snapshot.Liveness.Peers[:2]))
 			b.ReportMetric(time.Since(start).Seconds(), "s-node-gone")
 			b.ReportMetric(loaded.Seconds(), "s-load")
 			b.ReportMetric(float64(memory)/(1<<20), "MB-kernel")

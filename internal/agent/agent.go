@@ -303,6 +303,7 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 		}
 		if a.heartbeat != nil {
 			cfg.LoadBalancer.SetSupportsDSR = a.heartbeat.SetSupportsDSR
+			cfg.LoadBalancer.CorrectElection = a.heartbeat.Correct
 			cfg.LoadBalancer.MayHaveFailedOver = a.heartbeat.MayHaveFailedOver
 		}
 	}

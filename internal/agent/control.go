@@ -35,10 +35,7 @@ func (a *agent) reportServing() {
 		p.CheckNodeList = a.nodeList.CheckFresh
 	}
 	if a.heartbeat != nil {
-		members := a.newHeartbeatMemberLister()
-		p.SendsHeartbeats = func() bool { return len(members()) > 0 }
-		p.UsesObservers = a.heartbeat.UsesObservers
-		p.VerdictHold = a.heartbeat.VerdictHold
+		p.HeartbeatStatus = a.heartbeat.Status
 	}
 
 	a.Run("revisions", func(ctx context.Context) error { return a.statusBoard.Follow(ctx, a.snapshotBuilder) })

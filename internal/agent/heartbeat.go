@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"sync/atomic"
+	"time"
 
 	"minato/internal/apply"
+	"minato/internal/inspect/report"
 	"minato/internal/liveness/deadnodes"
 	"minato/internal/liveness/heartbeat"
 	"minato/internal/loadbalancer/announce/lan"
@@ -50,7 +51,7 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 		return a.snapshotBuilder
 	}
 
-	view := source.NewNodeView(a.snapshotBuilder, self.Name)
+	view := source.NewNodeView(a.snapshotBuilder)
 	isNodeReady := func(name string) bool {
 		n := a.snapshotBuilder.Current().NodeByName(name)
 		return n != nil && n.Ready
@@ -62,12 +63,11 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	a.heartbeat = heartbeat.New(heartbeat.Config{
 		Self:         heartbeat.Member{Name: self.Name, Addr: self.Addrs[0]},
 		Key:          key,
-		Members:      a.newHeartbeatMemberLister(),
 		Snapshot:     a.snapshotBuilder.Current,
 		Verdicts:     verdicts,
 		HasSuccessor: a.sockets.HasSuccessor,
 		OnChange: func(m heartbeat.Membership) {
-			view.SetPeers(m.Peers)
+			view.SetLiveness(m.Liveness)
 			publisher.SetMembership(m)
 		},
 	})
@@ -75,6 +75,7 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	a.Run("silent nodes", publisher.Run)
 	a.Run("verdicts", verdicts.Run)
 	a.Run("peers", view.Run)
+	a.Run("blocked heartbeats", func(ctx context.Context) error { return a.reportBlockedHeartbeats(ctx, view) })
 	if a.Components.LoadBalancer {
 		// The other agents would move this node's addresses away if its first heartbeat listed no interfaces. The watch
 		// reports any error.
@@ -115,38 +116,32 @@ func (a *agent) awaitClusterSynced(ctx context.Context) {
 	}
 }
 
-// newHeartbeatMemberLister returns a function that lists the nodes to exchange heartbeats with, or nil if there are
-// more than model.MaxSmallClusterNodes. The function is called for every heartbeat, so it caches the list per snapshot.
-func (a *agent) newHeartbeatMemberLister() func() []heartbeat.Member {
-	type cachedList struct {
-		snapshot *model.Snapshot
-		members  []heartbeat.Member
-	}
+// blockedHeartbeatsDelay is how long an agent must be in doubt before it records an Event. A returning agent is in
+// doubt for three seconds.
+const blockedHeartbeatsDelay = 5 * time.Second
 
-	var cache atomic.Pointer[cachedList]
-	return func() []heartbeat.Member {
-		snapshot := a.snapshotBuilder.Current()
-		if cached := cache.Load(); cached != nil && cached.snapshot == snapshot {
-			return cached.members
+// reportBlockedHeartbeats records an Event about the Node each time that the agent has been in doubt for a while.
+func (a *agent) reportBlockedHeartbeats(ctx context.Context, view *source.NodeView) error {
+	changed, cancel := view.Subscribe()
+	defer cancel()
+
+	var due <-chan time.Time
+	wasInDoubt := false
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-due:
+			a.api.RecordNodeWarning(a.NodeName, "HeartbeatsFail", report.DoubtWarning(a.NodeName))
+		case <-changed:
 		}
 
-		list := &cachedList{snapshot: snapshot}
-		for n := range snapshot.Nodes() {
-			if len(n.Addrs) > 0 {
-				list.members = append(list.members, heartbeat.Member{
-					Name:      n.Name,
-					Addr:      n.Addrs[0],
-					KnownDown: !n.Ready,
-					NoAgent:   snapshot.LacksAgent(n.Name),
-				})
-			}
-			if len(list.members) > model.MaxSmallClusterNodes {
-				list.members = nil
-				break
-			}
+		inDoubt := view.Current().Liveness.InDoubt()
+		if !inDoubt {
+			due = nil
+		} else if !wasInDoubt {
+			due = time.After(blockedHeartbeatsDelay)
 		}
-
-		cache.Store(list)
-		return list.members
+		wasInDoubt = inDoubt
 	}
 }

@@ -3,6 +3,7 @@ package model
 import (
 	"cmp"
 	"hash/crc32"
+	"iter"
 	"strings"
 )
 
@@ -67,4 +68,23 @@ func (s *Snapshot) IsLeaderCandidate(node string) bool {
 		rank++
 	}
 	return s.Complete && rank == 0 // if no live agent is known, every agent is a candidate
+}
+
+// AgentNodes iterates over the nodes that may have a live agent, in an order that all agents share.
+func (s *Snapshot) AgentNodes() iter.Seq[string] {
+	return func(yield func(string) bool) {
+		if !s.AgentsKnown() {
+			for node := range s.Nodes() {
+				if node.Ready && !yield(node.Name) {
+					return
+				}
+			}
+		}
+
+		for agent := range s.agents.All() {
+			if !yield(agent.node) {
+				return
+			}
+		}
+	}
 }

@@ -5,24 +5,17 @@ import (
 	"slices"
 )
 
-// DeadNodes returns the sorted names of the nodes whose heartbeats no longer reach the node named self. If that node
-// has lost contact with most others, its own network has probably failed, so DeadNodes returns nil.
-func DeadNodes(self string, peers []Peer) (nodes []string) {
-	for _, p := range peers {
-		switch {
-		case p.NodeName == self && p.State == PeerPartitioned:
-			return nil
-		case p.State == PeerDead:
-			nodes = append(nodes, p.NodeName)
-		}
-	}
-	return nodes
+// WithLiveness returns a copy of the snapshot with an agent's record, in which Service.DeadNodes is set for every
+// Service with endpoints on dead nodes. Only those Services get new pointers, so only they are planned again.
+//
+// s must come from a source.Builder, and last must be the previous result of WithLiveness.
+func (s *Snapshot) WithLiveness(record Liveness, last *Snapshot) *Snapshot {
+	next := s.WithDeadNodes(record.DeadNodes(), last)
+	next.Liveness = record
+	return next
 }
 
-// WithDeadNodes returns a copy of the snapshot in which Service.DeadNodes is set for every Service with endpoints on
-// the given nodes. Only those Services get new pointers, so only they are planned again.
-//
-// s must come from a source.Builder, and last must be the previous result of WithDeadNodes.
+// WithDeadNodes is the part of WithLiveness that marks the Services.
 func (s *Snapshot) WithDeadNodes(nodes []string, last *Snapshot) *Snapshot {
 	next := *s
 	next.deadNodes = nodes

@@ -5,19 +5,36 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
-func TestSilentNodesAreThoseThatAnAgentNoLongerHears(t *testing.T) {
-	peers := func(here PeerState) []Peer {
-		return []Peer{{NodeName: "cut", State: PeerPartitioned}, {NodeName: "dead", State: PeerDead},
-			{NodeName: "here", State: here}, {NodeName: "late", State: PeerDead},
-			{NodeName: "new", State: PeerNew}, {NodeName: "without agent", State: PeerStopped}}
+func TestOnlyTheNodesOfDeadPeersAreDead(t *testing.T) {
+	record := Liveness{Peers: []Peer{{NodeName: "cut", State: PeerPartitioned}, {NodeName: "dead", State: PeerDead},
+		{NodeName: "here"}, {NodeName: "late", State: PeerDead}, {NodeName: "new", State: PeerNew},
+		{NodeName: "unheard", Unheard: true}, {NodeName: "without agent", State: PeerStopped}}}
+	if got := record.DeadNodes(); !slices.Equal(got, []string{"dead", "late"}) {
+		t.Errorf("dead are %v", got)
 	}
-	if got := DeadNodes("here", peers(PeerHealthy)); !slices.Equal(got, []string{"dead", "late"}) {
-		t.Errorf("silent are %v", got)
-	}
-	if got := DeadNodes("here", peers(PeerPartitioned)); got != nil {
-		t.Errorf("an agent that is cut off takes %v for dead", got)
+}
+
+func TestARecordRemembersWhenANodeHasFailed(t *testing.T) {
+	var record Liveness
+	for second, step := range []struct {
+		state    PeerState
+		failedAt time.Time
+	}{
+		{PeerHealthy, time.Time{}},
+		{PeerDead, time.Unix(1, 0)},
+		{PeerDead, time.Unix(1, 0)},
+		{PeerNew, time.Time{}},
+		{PeerPartitioned, time.Unix(4, 0)},
+		{PeerDead, time.Unix(5, 0)},
+	} {
+		next := Liveness{Peers: []Peer{{NodeName: "z"}, {NodeName: "a", State: step.state}}}
+		record = next.After(record, time.Unix(int64(second), 0))
+		if peer, _ := record.Peer("a"); !peer.FailedAt.Equal(step.failedAt) {
+			t.Errorf("in second %d, the node has failed at %v, want %v", second, peer.FailedAt, step.failedAt)
+		}
 	}
 }
 

@@ -108,32 +108,3 @@ func (n *Node) IsLocal(addr netip.Addr) bool {
 	}
 	return false
 }
-
-// Peer is an agent as seen through the heartbeats that agents exchange. A node's own agent is a Peer too.
-type Peer struct {
-	NodeName    string
-	State       PeerState
-	Interfaces  *LANInterfaces // nil if the agent does not report them
-	SupportsDSR bool           // other nodes may forward direct server return traffic to this node
-	// ElectionV2 is true if the agent supports the second version of the election of announcing nodes. That version adds
-	// rules for shared IPs, and for nodes without a local pod.
-	ElectionV2 bool
-	// SeenAllPeers is true if the agent has received heartbeats from every other agent, and all running agents support
-	// ElectionV2.
-	SeenAllPeers bool
-	// ComparesInterfaces is true if the agent always reports its interfaces, and prefers announcers that have an interface
-	// for the address. An agent does so only once it has heard from all others.
-	ComparesInterfaces bool
-}
-
-// PeerState is the health of an agent. It decides whether the agent may announce addresses.
-type PeerState uint8
-
-// The states of a peer.
-const (
-	PeerHealthy     PeerState = iota // heartbeats arrive
-	PeerNew                          // heartbeats have started only recently
-	PeerPartitioned                  // the agent gets no heartbeats from most other agents
-	PeerDead                         // heartbeats have stopped
-	PeerStopped                      // the agent is down, but its node is still running
-)

@@ -16,9 +16,8 @@ type Snapshot struct {
 	// Complete is true once the initial sync of all watched objects has finished. Until then, nothing may be deleted from
 	// the kernel.
 	Complete bool
-	Node     *Node // the node that applies this snapshot; nil until ForNode sets it
-	// Peers lists this node's own agent, and every agent from which it has ever received a heartbeat, sorted by name.
-	Peers []Peer
+	Node     *Node    // the node that applies this snapshot; nil until ForNode sets it
+	Liveness Liveness // set by WithLiveness
 	// LoadBalancing is nil until the configuration has been read. Until then, no address may be allocated or released.
 	LoadBalancing *LoadBalancing
 	// IngressesSynced is true once Ingresses, their classes and their certificates have been read at least once.
@@ -64,13 +63,6 @@ func EmptySnapshot() *Snapshot {
 func (s *Snapshot) ForNode(n *Node) *Snapshot {
 	cp := *s
 	cp.Node = n
-	return &cp
-}
-
-// WithPeers returns a shallow copy of the snapshot with the given peers. The caller must not modify p afterwards.
-func (s *Snapshot) WithPeers(p []Peer) *Snapshot {
-	cp := *s
-	cp.Peers = p
 	return &cp
 }
 
@@ -233,7 +225,7 @@ type Changes struct {
 	Ingresses            []IngressChange // sorted by name
 	NodesChanged         bool            // any node changed, including Snapshot.Node
 	Namespaces           []string        // the namespaces that were created or deleted
-	PeersChanged         bool            // a peer or its state changed
+	PeersChanged         bool            // Snapshot.Liveness changed
 	LoadBalancingChanged bool            // the pools or their settings changed
 	NodeChanges          []NodeChange    // sorted by name
 	Agents               []string        // the nodes that gained or lost their agent
@@ -274,7 +266,7 @@ func Diff(old, new *Snapshot) Changes {
 
 	changes.NodesChanged = len(changes.NodeChanges) > 0 || old.Node != new.Node
 	changes.LoadBalancingChanged = old.LoadBalancing != new.LoadBalancing
-	changes.PeersChanged = !slices.Equal(old.Peers, new.Peers)
+	changes.PeersChanged = !old.Liveness.Equal(new.Liveness)
 	return changes
 }
 

@@ -73,7 +73,9 @@ type LoadBalancerConfig struct {
 	IsNodeMAC           func(net.HardwareAddr) bool         // reports whether a MAC belongs to another node
 	AcquireBGPResetLock func(context.Context) (done func()) // waits until no other node resets its BGP sessions
 	// MayHaveFailedOver reports whether other nodes may have taken over this node's addresses. SetSupportsDSR tells them
-	// whether this node supports direct server return. Both are nil without heartbeats.
+	// whether this node supports direct server return. CorrectElection is lan.Config.Correct. All are nil without
+	// heartbeats.
+	CorrectElection   func(netip.Addr, model.Correction)
 	MayHaveFailedOver func() bool
 	SetSupportsDSR    func(bool)
 	// OnSessionChange records an Event about a BGP session. It must not block, and may be nil.

@@ -128,7 +128,7 @@ func (n *Node) buildComponents() error {
 		if err := n.openDataplane(); err != nil {
 			return err
 		}
-		p.programmers = append(p.programmers, hookedDataplane{n.dataplane, cfg.Dataplane.BeforeProgram})
+		p.programmers = append(p.programmers, hookedDataplane{n.dataplane, n.dsr, cfg.Dataplane.BeforeProgram})
 		p.metrics = append(p.metrics, n.dataplane)
 	}
 	// Direct server return exists only for a load balancer with several nodes.
@@ -285,6 +285,7 @@ func (n *Node) openLANAnnouncers() (announcers []apply.Publisher, err error) {
 			OnMissingInterface: n.eventRecorder("announceFailed"),
 			IsNodeMAC:          cfg.LoadBalancer.IsNodeMAC,
 			MayHaveFailedOver:  cfg.LoadBalancer.MayHaveFailedOver,
+			Correct:            cfg.LoadBalancer.CorrectElection,
 		}
 		if cfg.LoadBalancer.WarnOffSubnet {
 			speakerCfg.OnOutsideSubnet = n.eventRecorder("AddressOutsideNetwork")

@@ -286,6 +286,7 @@ func (r *runner) nodeConfig(n *fleet.Node, api statuswriter.API, events *statusw
 
 	if n.Heartbeat != nil {
 		cfg.Collectors = append(cfg.Collectors, n.Heartbeat)
+		cfg.LoadBalancer.CorrectElection = n.Heartbeat.Correct
 		cfg.LoadBalancer.SetSupportsDSR = n.Heartbeat.SetSupportsDSR
 	}
 	if r.cfg.HostIsNode { // metrics are unauthenticated, and the host's network is shared with other machines

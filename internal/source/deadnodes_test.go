@@ -15,10 +15,11 @@ func TestAViewMarksServicesOnSilentNodes(t *testing.T) {
 		endpoints.Endpoints[i].NodeName = &node
 	}
 	b.Update(func(batch *source.Batch) { batch.EndpointSlices.Set(slice(t, endpoints)) })
-	v := source.NewNodeView(b, "node1")
+	v := source.NewNodeView(b)
 	service := func() *model.Service { return v.Current().Service(web("web")) }
 	hear := func(node1, node2 model.PeerState) {
-		v.SetPeers([]model.Peer{{NodeName: "node1", State: node1}, {NodeName: "node2", State: node2}})
+		peers := []model.Peer{{NodeName: "node1", State: node1}, {NodeName: "node2", State: node2}}
+		v.SetLiveness(model.Liveness{Peers: peers})
 	}
 	healthy := service()
 	if hear(model.PeerHealthy, model.PeerHealthy); service() != healthy {
@@ -35,7 +36,7 @@ func TestAViewMarksServicesOnSilentNodes(t *testing.T) {
 	if hear(model.PeerNew, model.PeerDead); service() != marked {
 		t.Error("the Service changes though the same node is silent")
 	}
-	if hear(model.PeerPartitioned, model.PeerDead); service() != healthy {
-		t.Error("a node that is cut off takes others for dead")
+	if hear(model.PeerHealthy, model.PeerStopped); service() != healthy {
+		t.Error("the Service stays marked though only the agent is gone")
 	}
 }

@@ -29,17 +29,17 @@ func (b *Builder) QuarantinePanickingObjects(lastGood *model.Snapshot, plan mode
 }
 
 // QuarantinePanickingObjects is like Builder.QuarantinePanickingObjects, but the snapshots that plan receives include
-// the peers of this view.
+// the liveness of this view.
 func (v *NodeView) QuarantinePanickingObjects(lastGood *model.Snapshot, plan model.Planner) {
-	v.builder.QuarantinePanickingObjects(lastGood, withPeers(plan, v.nodeName, v.Current().Peers, model.EmptySnapshot()))
+	v.builder.QuarantinePanickingObjects(lastGood, withLiveness(plan, v.Current().Liveness, model.EmptySnapshot()))
 }
 
-// withPeers returns a Planner that adds the peers of node, and the nodes that it considers dead, to each snapshot
-// before calling plan. last is the previously planned snapshot.
-func withPeers(plan model.Planner, node string, peers []model.Peer, last *model.Snapshot) model.Planner {
+// withLiveness returns a Planner that adds a record to each snapshot before calling plan. last is the previously
+// planned snapshot.
+func withLiveness(plan model.Planner, record model.Liveness, last *model.Snapshot) model.Planner {
 	return func(s *model.Snapshot) model.Planner {
-		s = s.WithPeers(peers).WithDeadNodes(model.DeadNodes(node, peers), last)
-		return withPeers(plan(s), node, peers, s)
+		s = s.WithLiveness(record, last)
+		return withLiveness(plan(s), record, s)
 	}
 }
 

@@ -7,28 +7,26 @@ import (
 	"minato/internal/model"
 )
 
-// NodeView adapts the snapshots of a Builder for the agent of one node. It adds the peers from which the agent receives
-// heartbeats, and marks Services that have endpoints on dead nodes. It can be frozen while the node cannot reach the
-// API. It is safe for concurrent use.
+// NodeView adapts the snapshots of a Builder for the agent of one node. It adds the agent's model.Liveness, and marks
+// Services that have endpoints on dead nodes. It can be frozen while the node cannot reach the API. It is safe for
+// concurrent use.
 type NodeView struct {
 	builder     *Builder
-	nodeName    string
 	subscribers subscribers
 
 	mu              sync.Mutex // guards the fields below
 	frozen          bool
 	builderSnapshot *model.Snapshot // not updated while frozen
-	peers           []model.Peer
-	current         *model.Snapshot // builderSnapshot with the peers and dead nodes added
+	liveness        model.Liveness
+	current         *model.Snapshot // builderSnapshot with liveness added
 	needsRebuild    bool            // current is outdated
 }
 
-// NewNodeView returns the view of builder for the named node. Subscribers learn of the Builder's snapshots only while
-// Run is running.
-func NewNodeView(builder *Builder, node string) *NodeView {
+// NewNodeView returns the view of builder for one node. Subscribers learn of the Builder's snapshots only while Run is
+// running.
+func NewNodeView(builder *Builder) *NodeView {
 	return &NodeView{
 		builder:         builder,
-		nodeName:        node,
 		builderSnapshot: model.EmptySnapshot(),
 		current:         model.EmptySnapshot(),
 	}
@@ -68,19 +66,19 @@ func (v *NodeView) currentLocked() *model.Snapshot {
 	}
 
 	if v.needsRebuild {
-		v.current = v.builderSnapshot.WithPeers(v.peers).WithDeadNodes(model.DeadNodes(v.nodeName, v.peers), v.current)
+		v.current = v.builderSnapshot.WithLiveness(v.liveness, v.current)
 		v.needsRebuild = false
 	}
 	return v.current
 }
 
-// SetPeers replaces the agent's peers, even while the view is frozen. The caller must not modify peers afterwards.
-func (v *NodeView) SetPeers(peers []model.Peer) {
+// SetLiveness replaces the agent's record, even while the view is frozen.
+func (v *NodeView) SetLiveness(record model.Liveness) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 
 	v.currentLocked()
-	v.peers = peers
+	v.liveness = record
 	v.needsRebuild = true
 	v.subscribers.notifyAll()
 }

@@ -17,7 +17,7 @@ func viewed(t *testing.T) (*Builder, *NodeView, <-chan struct{}) {
 		e.Nodes.Replace(nil)
 		e.Namespaces.Replace(nil)
 	})
-	v := NewNodeView(b, "node1")
+	v := NewNodeView(b)
 	go v.Run(t.Context())
 	changed, cancel := v.Subscribe()
 	t.Cleanup(cancel)
@@ -66,11 +66,11 @@ func TestPeersAreSeenEvenWhileFrozen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, v, changed := viewed(t)
 		v.SetFrozen(true)
-		v.SetPeers([]model.Peer{{NodeName: "node2", State: model.PeerDead}})
-		if !told(changed) || len(v.Current().Peers) != 1 {
+		v.SetLiveness(model.Liveness{Peers: []model.Peer{{NodeName: "node2", State: model.PeerDead}}})
+		if !told(changed) || len(v.Current().Liveness.Peers) != 1 {
 			t.Error("the peer is not seen")
 		}
-		if first := v.Current(); first != v.Current() || b.Current().Peers != nil {
+		if first := v.Current(); first != v.Current() || b.Current().Liveness.Peers != nil {
 			t.Error("a View makes a snapshot once, and leaves the Builder's alone")
 		}
 	})

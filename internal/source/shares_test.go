@@ -64,10 +64,10 @@ func TestSharesLeaveOutSilentNodes(t *testing.T) {
 		endpoints.Endpoints[i].NodeName = &node
 	}
 	b.Update(func(batch *source.Batch) { batch.EndpointSlices.Set(slice(t, endpoints)) })
-	v := source.NewNodeView(b, "node1")
+	v := source.NewNodeView(b)
 	for state, want := range map[model.PeerState][]string{model.PeerDead: {"10.244.1.5"},
 		model.PeerHealthy: {"10.244.1.5", "10.244.2.5"}} {
-		v.SetPeers([]model.Peer{{NodeName: "node1"}, {NodeName: "node2", State: state}})
+		v.SetLiveness(model.Liveness{Peers: []model.Peer{{NodeName: "node1"}, {NodeName: "node2", State: state}}})
 		if got := chosen(v.Current().Service(web("front"))); !slices.Equal(got, want) {
 			t.Errorf("node2 has state %d: got %v, want %v", state, got, want)
 		}

@@ -18,6 +18,7 @@ import (
 	"minato/internal/inspect/flows/printer"
 	"minato/internal/inspect/report"
 	"minato/internal/inspect/show"
+	"minato/internal/liveness/heartbeat"
 	"minato/internal/model"
 	"minato/internal/model/observed"
 	"minato/internal/node"
@@ -42,13 +43,8 @@ type Process struct {
 	UsesController bool                     // a controller pod does the leader's work
 	ProxySettings  *model.KubeProxySettings // nil if the proxy component is disabled
 	// CheckNodeList returns an error while an agent's Nodes come from a list that the controller does not renew.
-	CheckNodeList func() error
-	// SendsHeartbeats reports whether an agent sends heartbeats to all others now.
-	SendsHeartbeats func() bool
-	// UsesObservers reports whether an agent exchanges heartbeats only with a few others now.
-	UsesObservers func() bool
-	// VerdictHold returns why a cluster with observers gets no verdicts now. It is set together with UsesObservers.
-	VerdictHold func() (reason string, nodes []string)
+	CheckNodeList   func() error
+	HeartbeatStatus func() heartbeat.Status // nil unless the process is an agent with a heartbeat key
 }
 
 // Server serves a pod's control socket. It outlives agent restarts, so it can explain why an agent is not serving. It

@@ -3,7 +3,6 @@ package podcontrol
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -92,15 +91,14 @@ func (p *Process) buildReport() report.Pod {
 	if r.Leader { // only the leader's work produces these warnings
 		r.Warnings = append(r.Warnings, warnings...)
 	}
-	if p.SendsHeartbeats != nil && p.SendsHeartbeats() {
-		r.SendsHeartbeats = true
-		r.Heartbeats = report.HeartbeatsFromPeers(snapshot.Peers)
+	if p.HeartbeatStatus != nil {
+		heartbeats := p.HeartbeatStatus()
+		r.UsesObservers = heartbeats.UsesObservers
+		r.SendsHeartbeats = !heartbeats.UsesObservers
+		r.VerdictHold = report.VerdictHold{Reason: string(heartbeats.Hold)}
+		r.UnreachableAgents = heartbeats.Unreachable
+		r.SetLiveness(snapshot.Liveness)
 		r.Warnings = append(r.Warnings, linkDownWarnings(snapshot, p.Node.Name())...)
-	}
-	if p.UsesObservers != nil && p.UsesObservers() {
-		r.UsesObservers = true
-		r.Heartbeats = report.HeartbeatsFromPeers(snapshot.Peers)
-		r.VerdictHold.Reason, r.VerdictHold.Nodes = p.VerdictHold()
 	}
 
 	r.Addresses = p.announcedAddresses()
@@ -116,14 +114,14 @@ func (p *Process) buildReport() report.Pod {
 
 // linkDownWarnings returns a warning for each pool range that node cannot announce because an interface is down.
 func linkDownWarnings(s *model.Snapshot, node string) (warnings []report.ComponentError) {
-	i := slices.IndexFunc(s.Peers, func(p model.Peer) bool { return p.NodeName == node })
-	if i < 0 || s.LoadBalancing == nil {
+	if s.LoadBalancing == nil {
 		return nil
 	}
 
+	peer, _ := s.Liveness.Peer(node)
 	for _, pool := range s.LoadBalancing.Pools {
 		for _, r := range pool.Ranges {
-			if link := s.Peers[i].Interfaces.DownInterface(r.First, nil); link != "" {
+			if link := peer.Interfaces.DownInterface(r.First, nil); link != "" {
 				warnings = append(warnings, report.ComponentError{
 					Node:  node,
 					Part:  "link " + link,

@@ -225,10 +225,11 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 
 // watchDeadNodes returns a snapshot source that omits the endpoints on nodes that the agents report as failed.
 func (w *workload) watchDeadNodes() apply.Source {
-	view := source.NewNodeView(w.snapshotBuilder, "")
+	view := source.NewNodeView(w.snapshotBuilder)
 	w.Run("peers", view.Run)
 	w.Run("silent nodes", func(ctx context.Context) error {
-		deadnodes.Watch(ctx, deadnodes.Config{Client: w.api.Client, Namespace: w.AgentNamespace, Log: w.Log}, view.SetPeers)
+		cfg := deadnodes.Config{Client: w.api.Client, Namespace: w.AgentNamespace, Log: w.Log}
+		deadnodes.Watch(ctx, cfg, view.SetLiveness)
 		return nil
 	})
 	return view

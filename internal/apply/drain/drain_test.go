@@ -53,6 +53,7 @@ func (w *drainWorld) do(word string) {
 		w.service.InternalTrafficPolicy = model.Local
 	case word == "restart", word == "keep":
 		w.drains = NewTimers(word == "keep")
+		w.view = model.EmptySnapshot()
 	case word == "held", word == "programmed":
 		w.held = word == "held"
 	case word[1:] == ":deleted":
@@ -61,10 +62,9 @@ func (w *drainWorld) do(word string) {
 	case word[1] == ':':
 		w.base = w.base.Edit(func(e *model.Editor) { e.SetNode(&model.Node{Name: name, ReadyUnknown: state == "Unknown"}) })
 	case word[1] == '~':
-		states := map[string]model.PeerState{"silent": model.PeerDead, "stopped": model.PeerStopped,
-			"cut": model.PeerPartitioned}
+		states := map[string]model.PeerState{"silent": model.PeerDead, "stopped": model.PeerStopped}
 		w.peers = append(slices.DeleteFunc(slices.Clone(w.peers), func(p model.Peer) bool { return p.NodeName == name }),
-			model.Peer{NodeName: name, State: states[state]})
+			model.Peer{NodeName: name, State: states[state], Unheard: state == "unheard"})
 	case word[1] == '=':
 		b := model.Backend{Addr: drainBackend(name), Protocol: w.protocol, NodeName: name,
 			Hints: &model.Hints{Nodes: []string{name}},
@@ -138,7 +138,7 @@ func (w *drainWorld) publish(now time.Time) {
 		e.SetService(&model.Service{Name: model.ServiceName{Namespace: "gateways", Name: "both"},
 			Shares: map[string][]model.ServiceShare{"": shares}})
 	})
-	w.view = w.base.WithPeers(w.peers).WithDeadNodes(model.DeadNodes("c", w.peers), w.view)
+	w.view = w.base.WithLiveness(model.Liveness{Peers: w.peers}.After(w.view.Liveness, now), w.view)
 	w.drains.Update(w.view.ForNode(&model.Node{Name: "c"}), now)
 }
 
@@ -160,7 +160,7 @@ func TestConnectionsEndWhenTwoWitnessesAgree(t *testing.T) {
 		{"an outage of the API", "10 a~silent", ""},
 		{"Ready=False", "10 a~silent a:NotReady a=unready, 150 a:deleted", ""},
 		{"a link is down for 15 s", "10 a~silent, 16 a:Unknown a=unready, 25 a~fit, 50 a:Ready a=ready", ""},
-		{"this node is cut off", "10 a~silent b~silent c~cut, 60 a:Unknown a=unready", ""},
+		{"this node is cut off", "10 a~unheard b~unheard, 60 a:Unknown a=unready", ""},
 		{"this Node is deleted", "60 c:Unknown c=unready, 70 c:deleted", ""},
 		{"a failed probe and a rollout", "10 a=unready b=terminating, 20 a=removed b=removed", ""},
 		{"the endpoint serves", "10 a~silent, 60 a:Unknown", ""},
@@ -261,7 +261,7 @@ func TestAFlowLeavesASilentNodeAfterTheGrace(t *testing.T) {
 		{"a stall of 9 s", "0 a=ready b=ready, 10 a~silent, 19 a~fit", ""},
 		{"no other backend", "0 a=ready b=unready, 10 a~silent", ""},
 		{"only the agent is gone", "0 a=ready b=ready, 10 a~stopped", ""},
-		{"this node is cut off", "0 a=ready b=ready c=ready, 10 a~silent b~silent c~cut", ""},
+		{"this node is cut off", "0 a=ready b=ready c=ready, 10 a~unheard b~unheard", ""},
 		{"it is turned off", "0 keep a=ready b=ready, 10 a~silent", ""},
 	} {
 		for _, protocol := range []model.Protocol{model.UDP, model.SCTP} {

@@ -1,7 +1,6 @@
 package drain
 
 import (
-	"slices"
 	"time"
 
 	"minato/internal/model"
@@ -49,7 +48,7 @@ type suspectNodes map[string]failureSigns
 // update recomputes which nodes show signs of failure in snapshot next. It reports whether any node's signs have
 // changed since snapshot old.
 func (s suspectNodes) update(old, next *model.Snapshot, nodeChanges []model.NodeChange, now time.Time) (changed bool) {
-	if len(nodeChanges) == 0 && slices.Equal(old.DeadNodes(), next.DeadNodes()) {
+	if len(nodeChanges) == 0 && old.Liveness.Equal(next.Liveness) {
 		return false
 	}
 
@@ -87,7 +86,10 @@ func (f failureSigns) updated(name string, old, next *model.Snapshot, now time.T
 
 	oldNode := old.NodeByName(name)
 	node := next.NodeByName(name)
-	f.heartbeatLostAt = trueSince(f.heartbeatLostAt, now, slices.Contains(next.DeadNodes(), name))
+	f.heartbeatLostAt = time.Time{}
+	if peer, _ := next.Liveness.Peer(name); peer.State == model.PeerDead {
+		f.heartbeatLostAt = peer.FailedAt
+	}
 	f.readyUnknownSince = trueSince(f.readyUnknownSince, now, node != nil && node.ReadyUnknown)
 
 	deletedWhileUnknown := node == nil && oldNode != nil && oldNode.ReadyUnknown
@@ -114,5 +116,6 @@ func trueSince(previous, now time.Time, isTrue bool) time.Time {
 
 // isPeerAlive reports whether a node sends heartbeats, or whether its kernel responds although its agent is down.
 func isPeerAlive(s *model.Snapshot, node string) bool {
-	return slices.ContainsFunc(s.Peers, func(p model.Peer) bool { return p.NodeName == node && p.State != model.PeerDead })
+	peer, _ := s.Liveness.Peer(node)
+	return peer.State != model.PeerDead && !peer.Unheard
 }

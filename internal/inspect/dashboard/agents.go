@@ -7,8 +7,6 @@ import (
 	"slices"
 
 	"minato/internal/inspect/installed"
-	"minato/internal/inspect/report"
-	"minato/internal/model"
 	"minato/internal/model/observed"
 	"minato/internal/source"
 	"minato/internal/sys/controlsocket"
@@ -70,7 +68,7 @@ func (c *cluster) isNodeDown(name string) bool {
 func silentNodes(status installed.Status) []string {
 	for _, p := range status.Pods {
 		if p.Report != nil && (p.Report.SendsHeartbeats || p.Report.UsesObservers) {
-			return model.DeadNodes(p.Node, report.PeersFromHeartbeats(p.Report.Heartbeats))
+			return p.Report.Liveness(p.Node).DeadNodes()
 		}
 	}
 	return nil

@@ -174,7 +174,7 @@ func (f *findings) checkCrossPodState(s Status) {
 				model.HeartbeatPort), heartbeatWarnings(s.Pods)...)
 	case slices.ContainsFunc(s.Pods, func(p PodStatus) bool { return p.Report != nil && p.Report.UsesObservers }):
 		f.addOrOK("heartbeats", "no node has a verdict of its observers", checklist.Warn,
-			fmt.Sprintf("check these nodes, and that UDP port %d is open", model.HeartbeatPort), verdictWarnings(s.Pods)...)
+			fmt.Sprintf("check these nodes, and that UDP port %d is open", model.HeartbeatPort), heartbeatWarnings(s.Pods)...)
 	case agents > 1:
 		f.add("heartbeats", checklist.Warn,
 			"create the Secret minato-heartbeat; see docs/guides/loadbalancer.md",

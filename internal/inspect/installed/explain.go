@@ -80,18 +80,18 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 	}
 
 	// Adopt the agent's view of which nodes are alive.
-	peers := report.PeersFromHeartbeats(agentReport.Heartbeats)
-	deadNodes := model.DeadNodes(agent.Node, peers)
-	if agentReport.SendsHeartbeats || len(deadNodes) > 0 {
-		w.Snapshot = w.Snapshot.WithPeers(peers).WithDeadNodes(deadNodes, model.EmptySnapshot())
+	if agentReport.SendsHeartbeats || agentReport.UsesObservers {
+		w.Snapshot = w.Snapshot.WithLiveness(agentReport.Liveness(agent.Node), model.EmptySnapshot())
+		deadNodes := w.Snapshot.DeadNodes()
 		for _, name := range deadNodes {
 			reader.errsByNode[name] = errors.New("no heartbeats come from the node") // a query would only time out
 		}
-		note := heartbeatNote(agent.Node, agentReport.Heartbeats)
-		if agentReport.UsesObservers {
-			note = "no heartbeats from " + joinTruncated(deadNodes) + " reach most of their observers"
+
+		if agentReport.SendsHeartbeats {
+			notes.notes = append(notes.notes, heartbeatNote(agent.Node, agentReport.Heartbeats))
+		} else if len(deadNodes) > 0 {
+			notes.notes = append(notes.notes, "no heartbeats from "+joinTruncated(deadNodes)+" reach most of their observers")
 		}
-		notes.notes = append(notes.notes, note)
 	}
 
 	if agentReport.Serves(report.ComponentIngress) {
@@ -156,7 +156,7 @@ func heartbeatNote(self string, heartbeats []report.Heartbeat) string {
 	for _, h := range heartbeats {
 		switch {
 		case h.Node == self:
-		case h.State == report.HeartbeatDead || h.State == report.HeartbeatStopped:
+		case h.State == report.HeartbeatDead || h.State == report.HeartbeatStopped || h.Unheard:
 			stopped = append(stopped, h.Node)
 		default:
 			alive = append(alive, h.Node)

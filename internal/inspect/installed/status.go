@@ -241,6 +241,9 @@ func heartbeatWarnings(pods []PodStatus) (warnings []string) {
 		}
 		for _, h := range p.Report.Heartbeats {
 			states[h.Node] = h.State
+			if h.Unheard {
+				states[h.Node] = report.HeartbeatDead
+			}
 		}
 		for node, state := range states {
 			if node != p.Node && state == report.HeartbeatDead {
@@ -252,7 +255,22 @@ func heartbeatWarnings(pods []PodStatus) (warnings []string) {
 	for _, node := range slices.Sorted(maps.Keys(missedBy)) {
 		warnings = append(warnings, fmt.Sprintf("no heartbeats from %s reach %s", node, joinTruncated(missedBy[node])))
 	}
-	return append(warnings, verdictWarnings(pods)...)
+	return slices.Concat(doubtWarnings(pods), warnings, verdictWarnings(pods))
+}
+
+// doubtWarnings returns one warning about all agents that are in doubt, if there are any.
+func doubtWarnings(pods []PodStatus) []string {
+	var nodes []string
+	for _, p := range pods {
+		if p.Report != nil && p.Report.InDoubt {
+			nodes = append(nodes, p.Node)
+		}
+	}
+
+	if len(nodes) == 0 {
+		return nil
+	}
+	return []string{report.DoubtWarning(joinTruncated(nodes))}
 }
 
 // verdictWarnings returns a warning for each node on which an agent of a large cluster has read a verdict, and for each
@@ -271,8 +289,13 @@ func verdictWarnings(pods []PodStatus) (warnings []string) {
 			warnings = append(warnings, warning)
 		}
 
+		if nodes := p.Report.UnreachableAgents; len(nodes) > 0 {
+			warnings = append(warnings, fmt.Sprintf("failover waits for Kubernetes on %s, because no heartbeats were ever "+
+				"received from there", joinTruncated(nodes)))
+		}
+
 		for _, h := range p.Report.Heartbeats {
-			if h.State == report.HeartbeatDead {
+			if h.State == report.HeartbeatDead || h.State == report.HeartbeatStopped {
 				warnings = append(warnings, fmt.Sprintf("no heartbeats from %s reach most of its observers", h.Node))
 			}
 		}

@@ -42,10 +42,18 @@ type Pod struct {
 	// SendsHeartbeats is false if there is no heartbeat key, or if the cluster is so large that it uses observers.
 	SendsHeartbeats bool        `json:"sendsHeartbeats,omitempty"`
 	Heartbeats      []Heartbeat `json:"heartbeats,omitempty"` // omits the agents that were never heard from
-	// UsesObservers is true in a large cluster with a heartbeat key. Heartbeats then lists only the failed nodes.
-	UsesObservers bool `json:"usesObservers,omitempty"`
-	// VerdictHold is set only by the few agents that count the observers' votes.
-	VerdictHold VerdictHold `json:"verdictHold,omitzero"`
+	// UsesObservers is true in a large cluster with a heartbeat key. Heartbeats then lists only the failed nodes, and
+	// those that differ from OtherAgents.
+	UsesObservers bool       `json:"usesObservers,omitempty"`
+	OtherAgents   *Heartbeat `json:"otherAgents,omitempty"`
+	// InDoubt is true if the agent has lost contact with half of the other agents, or more. StandsInFor and Yields then
+	// list the addresses for which the LAN has corrected the election.
+	InDoubt     bool         `json:"inDoubt,omitempty"`
+	StandsInFor []netip.Addr `json:"standsInFor,omitempty"`
+	Yields      []netip.Addr `json:"yields,omitempty"`
+	// These are set only by the few agents that count the observers' votes.
+	UnreachableAgents []string    `json:"unreachableAgents,omitempty"`
+	VerdictHold       VerdictHold `json:"verdictHold,omitzero"`
 	// Addresses are the load balancer addresses that this node is elected to announce. The leader's report has all
 	// addresses of the cluster.
 	Addresses []Address `json:"addresses,omitempty"`
@@ -69,70 +77,6 @@ func (p *Pod) Faults() []ComponentError {
 		}
 	}
 	return faults
-}
-
-// Heartbeat is what the reporting agent knows about the agent on Node. There is one for the reporting agent too.
-type Heartbeat struct {
-	Node       string               `json:"node"`
-	State      string               `json:"state"`
-	Interfaces *model.LANInterfaces `json:"links,omitempty"`
-	// These flags affect which node is elected to announce an address. model.Peer explains each.
-	SupportsDSR        bool `json:"spreads,omitempty"`
-	ElectionV2         bool `json:"electionV2,omitempty"`
-	SeenAllPeers       bool `json:"heardAll,omitempty"`
-	ComparesInterfaces bool `json:"comparesLinks,omitempty"`
-}
-
-// The states of a Heartbeat.
-const (
-	HeartbeatAlive    = "heard"
-	HeartbeatNew      = "new"     // alive, but only for a short time so far
-	HeartbeatIsolated = "cut off" // the agent receives no heartbeats from most other agents
-	HeartbeatDead     = "silent"
-	HeartbeatStopped  = "stopped" // the agent has stopped, but its node has not failed
-)
-
-var heartbeatStateByPeerState = [...]string{
-	model.PeerHealthy:     HeartbeatAlive,
-	model.PeerNew:         HeartbeatNew,
-	model.PeerPartitioned: HeartbeatIsolated,
-	model.PeerDead:        HeartbeatDead,
-	model.PeerStopped:     HeartbeatStopped,
-}
-
-// HeartbeatsFromPeers converts the peers of a snapshot to their form in a report.
-func HeartbeatsFromPeers(peers []model.Peer) (heartbeats []Heartbeat) {
-	for _, p := range peers {
-		heartbeats = append(heartbeats, Heartbeat{
-			Node:               p.NodeName,
-			State:              heartbeatStateByPeerState[p.State],
-			Interfaces:         p.Interfaces,
-			SupportsDSR:        p.SupportsDSR,
-			ElectionV2:         p.ElectionV2,
-			SeenAllPeers:       p.SeenAllPeers,
-			ComparesInterfaces: p.ComparesInterfaces,
-		})
-	}
-	return heartbeats
-}
-
-// PeersFromHeartbeats is the reverse of HeartbeatsFromPeers. It skips heartbeats with a state that only a newer release
-// knows.
-func PeersFromHeartbeats(heartbeats []Heartbeat) (peers []model.Peer) {
-	for _, h := range heartbeats {
-		if i := slices.Index(heartbeatStateByPeerState[:], h.State); i >= 0 {
-			peers = append(peers, model.Peer{
-				NodeName:           h.Node,
-				State:              model.PeerState(i),
-				Interfaces:         h.Interfaces,
-				SupportsDSR:        h.SupportsDSR,
-				ElectionV2:         h.ElectionV2,
-				SeenAllPeers:       h.SeenAllPeers,
-				ComparesInterfaces: h.ComparesInterfaces,
-			})
-		}
-	}
-	return peers
 }
 
 // Address is a load balancer address.

@@ -41,15 +41,13 @@ const (
 	DeadNodesAnnotation = "minato.io/silent-nodes"
 	// VerdictsAnnotation holds the verdicts of observers, as JSON.
 	VerdictsAnnotation = "minato.io/verdicts"
+	// RosterAnnotation holds the observers' Roster, as JSON.
+	RosterAnnotation = "minato.io/agents"
 )
 
-const (
-	// entryTTL is how long a node listed in the Lease counts as dead, from when this process first sees it there.
-	entryTTL = observer.VerdictTTL
-	// A starting process ignores the nodes listed in a Lease that was last written more than abandonedLeaseAge ago. The
-	// value is generous, because the write time comes from another node's clock.
-	abandonedLeaseAge = 5 * time.Minute
-)
+// entryTTL is how long a node listed in the Lease counts as dead, from when this process first sees it there. The times
+// in the Lease come from other machines' clocks, so they are not used.
+const entryTTL = observer.VerdictTTL
 
 // Config says where the Lease is.
 type Config struct {
@@ -66,6 +64,8 @@ type leaseState struct {
 	lease       *coordinationv1.Lease // nil if there is none
 	listedSince map[string]time.Time  // when each node was first seen in the Lease; nil until the first read
 	verdicts    []seenVerdict
+	roster      *observer.Roster // keeps its pointer while it is unchanged
+	rosterText  string
 }
 
 func newLeaseState() *leaseState { return &leaseState{changed: wake.New()} }
@@ -88,13 +88,6 @@ func (r *leaseState) set(lease *coordinationv1.Lease) {
 	since := map[string]time.Time{}
 	firstSeenAt := time.Now()
 	if lease != nil {
-		renewedAt := lease.Spec.RenewTime
-		isFirstRead := r.listedSince == nil
-		// At startup, the entries of a long-unchanged Lease are out of date. Backdate them so that they are expired.
-		if isFirstRead && renewedAt != nil && time.Since(renewedAt.Time) > abandonedLeaseAge {
-			firstSeenAt = firstSeenAt.Add(-entryTTL)
-		}
-
 		for _, node := range strings.Fields(strings.ReplaceAll(lease.Annotations[DeadNodesAnnotation], ",", " ")) {
 			since[node] = r.listedSince[node]
 			if since[node].IsZero() {
@@ -104,6 +97,15 @@ func (r *leaseState) set(lease *coordinationv1.Lease) {
 	}
 
 	r.verdicts = readVerdicts(lease, r.verdicts, time.Now())
+	var rosterText string
+	if lease != nil {
+		rosterText = lease.Annotations[RosterAnnotation]
+	}
+	if rosterText != r.rosterText {
+		r.rosterText = rosterText
+		r.roster = decodeRoster(rosterText)
+	}
+
 	r.lease = lease
 	r.listedSince = since
 	r.changed.Notify()
@@ -124,7 +126,7 @@ func (r *leaseState) deadSince() map[string]time.Time {
 	since := map[string]time.Time{}
 	maps.Copy(since, r.listedSince)
 	for _, v := range r.verdicts {
-		if v.isValid && v.seenAt.After(since[v.Node]) {
+		if v.HasQuorum() && v.seenAt.After(since[v.Node]) {
 			since[v.Node] = v.seenAt
 		}
 	}
@@ -151,29 +153,28 @@ func timerForNextAge(since map[string]time.Time, now time.Time, ages ...time.Dur
 
 // Watch calls changed with the dead nodes whenever they change, until ctx is canceled. If the Lease is missing or RBAC
 // denies reading it, no node counts as dead.
-func Watch(ctx context.Context, cfg Config, changed func([]model.Peer)) {
+func Watch(ctx context.Context, cfg Config, changed func(model.Liveness)) {
 	r := newLeaseState()
 	var watching sync.WaitGroup
 	defer watching.Wait()
 
 	watching.Go(func() { r.watch(ctx, cfg) })
-	var last []model.Peer
+	var last model.Liveness
 	for {
 		since := r.deadSince()
 		now := time.Now()
-		var peers []model.Peer
-		var nodes []string
+		var record model.Liveness
 		for _, node := range slices.Sorted(maps.Keys(since)) {
 			if now.Sub(since[node]) < entryTTL {
-				peers = append(peers, model.Peer{NodeName: node, State: model.PeerDead})
-				nodes = append(nodes, node)
+				record.Peers = append(record.Peers, model.Peer{NodeName: node, State: model.PeerDead})
 			}
 		}
 
-		if !slices.Equal(peers, last) {
-			last = peers
-			changed(peers)
-			cfg.Log.Info("the silent nodes have changed", "nodes", nodes)
+		record = record.After(last, now)
+		if !record.Equal(last) {
+			last = record
+			changed(record)
+			cfg.Log.Info("the silent nodes have changed", "nodes", record.DeadNodes())
 		}
 
 		select {

@@ -50,10 +50,10 @@ func inCluster(t *testing.T, name string, test func(*cluster), prepare ...func(*
 				running.Go(func() { _ = p.Run(ctx) })
 			}
 			running.Go(func() {
-				Watch(ctx, cfg, func(peers []model.Peer) {
+				Watch(ctx, cfg, func(record model.Liveness) {
 					c.mu.Lock()
 					defer c.mu.Unlock()
-					c.silent = model.DeadNodes("", peers)
+					c.silent = record.DeadNodes()
 				})
 			})
 			synctest.Wait()
@@ -62,15 +62,15 @@ func inCluster(t *testing.T, name string, test func(*cluster), prepare ...func(*
 	})
 }
 
-// hear tells agents what they hear, as in "a b:silent c". The word "doubtful" sets that field.
+// hear tells agents what they hear, as in "a b:silent c". The word "cut" says that they are cut off.
 func (c *cluster) hear(agents, peers string) {
+	states := map[string]model.PeerState{"new": model.PeerNew, "silent": model.PeerDead, "stopped": model.PeerStopped}
 	var m heartbeat.Membership
 	for word := range strings.FieldsSeq(peers) {
-		if name, state, _ := strings.Cut(word, ":"); name == "doubtful" {
-			m.SuspectsLocalFault = true
+		if name, state, _ := strings.Cut(word, ":"); name == "cut" {
+			m.Standing = model.CutOff
 		} else {
-			m.Peers = append(m.Peers, model.Peer{NodeName: name, State: map[string]model.PeerState{"new": model.PeerNew,
-				"cut": model.PeerPartitioned, "silent": model.PeerDead, "stopped": model.PeerStopped}[state]})
+			m.Peers = append(m.Peers, model.Peer{NodeName: name, State: states[state], Unheard: state == "unheard"})
 		}
 	}
 	for name := range strings.FieldsSeq(agents) {
@@ -124,9 +124,9 @@ func TestAgentsPublishSilentNodes(t *testing.T) {
 		c.after(time.Hour, "", 0)
 	})
 	inCluster(t, "an agent is cut off and reaches the API", func(c *cluster) {
-		c.hear("a", "a b:silent c doubtful")
+		c.hear("a", "a b:unheard c")
 		c.after(100*time.Millisecond, "", 0)
-		c.hear("a", "a:cut b:silent c:silent")
+		c.hear("a", "a b:silent c:unheard cut")
 		c.hear("b c", "a:silent b c")
 		c.after(time.Minute, "a", 1)
 		c.hear("a", "a:new b c:silent")
@@ -134,7 +134,7 @@ func TestAgentsPublishSilentNodes(t *testing.T) {
 		c.after(time.Hour, "", 2)
 	})
 	inCluster(t, "an agent that is cut off does not object", func(c *cluster) {
-		c.hear("a", "a:cut b:silent c d:silent e:silent")
+		c.hear("a", "a b:unheard c d:unheard e:unheard cut")
 		c.hear("b", "a:silent b c:silent d e")
 		c.after(time.Minute, "a c", 1)
 	})
@@ -174,7 +174,10 @@ func TestAStaleRecordEnds(t *testing.T) {
 		c.after(moment, "b c", 0)
 		c.after(entryTTL, "", 0)
 	}, written(0))
-	inCluster(t, "from long before the start", func(c *cluster) { c.after(moment, "", 0) }, written(time.Hour))
+	inCluster(t, "whatever the writer's clock says", func(c *cluster) {
+		c.after(moment, "b c", 0)
+		c.after(entryTTL, "", 0)
+	}, written(time.Hour))
 	inCluster(t, "when an agent hears the nodes", func(c *cluster) {
 		c.hear("c", "b c")
 		c.after(removeLiveNodeDelay+moment, "", 1)

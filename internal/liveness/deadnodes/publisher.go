@@ -129,37 +129,33 @@ func (p *Publisher) Run(ctx context.Context) error {
 	}
 }
 
-// desiredNodes returns the nodes that the Lease should list, sorted. It also updates p.reported, so that a node is
-// added only once per outage.
+// desiredNodes returns the nodes that the Lease should list, sorted. It also updates p.listedDuringOutage, so that a
+// node is added only once per outage.
 func (p *Publisher) desiredNodes(
 	m *heartbeat.Membership, listedSince map[string]time.Time, now time.Time,
 ) (nodes []string) {
-	states := map[string]model.PeerState{}
-	for _, peer := range m.Peers {
-		states[peer.NodeName] = peer.State
-	}
+	deadNodes := m.DeadNodes()
+	maps.DeleteFunc(p.listedDuringOutage, func(node string, _ bool) bool { return !slices.Contains(deadNodes, node) })
 
-	maps.DeleteFunc(p.listedDuringOutage, func(node string, _ bool) bool { return states[node] != model.PeerDead })
+	isCutOff := m.Standing == model.CutOff
 	for node, listedAt := range listedSince {
-		state, known := states[node]
-		if state == model.PeerDead {
+		peer, _ := m.Peer(node)
+		if peer.State == model.PeerDead {
 			p.listedDuringOutage[node] = true
 		}
 
 		// Keep an entry until it expires. If this agent can reach the node, drop the entry after removeLiveNodeDelay.
-		reachable := known && state != model.PeerDead && state != model.PeerPartitioned &&
-			states[p.nodeName] != model.PeerPartitioned
+		reachable := !isCutOff && !peer.Unheard && peer.State != model.PeerDead && peer.State != model.PeerPartitioned
 		age := now.Sub(listedAt)
 		if age < entryTTL && (!reachable || age < removeLiveNodeDelay) {
 			nodes = append(nodes, node)
 		}
 	}
 
-	// Add nodes only while this agent is healthy. If it was cut off itself, all other nodes look dead to it until their
-	// heartbeats arrive again.
-	if states[p.nodeName] == model.PeerHealthy && !m.SuspectsLocalFault {
-		for node, state := range states {
-			if state == model.PeerDead && !p.listedDuringOutage[node] && p.isNodeReady(node) {
+	// Add nodes only while this agent is healthy. One that is cut off may be the only one that cannot reach them.
+	if self, _ := m.Peer(p.nodeName); self.State == model.PeerHealthy && !isCutOff {
+		for _, node := range deadNodes {
+			if !p.listedDuringOutage[node] && p.isNodeReady(node) {
 				nodes = append(nodes, node)
 			}
 		}
@@ -184,15 +180,18 @@ func (p *Publisher) staggerDelay(m *heartbeat.Membership) time.Duration {
 // writeLease creates the Lease, or updates base, to list the nodes. It fails if another agent has written the Lease
 // since base was read.
 func (p *Publisher) writeLease(ctx context.Context, base *coordinationv1.Lease, nodes []string) error {
-	err := p.cfg.writeAnnotation(ctx, base, p.nodeName, DeadNodesAnnotation, strings.Join(nodes, ","))
+	annotations := map[string]string{DeadNodesAnnotation: strings.Join(nodes, ",")}
+	err := p.cfg.writeAnnotations(ctx, base, p.nodeName, annotations)
 	if err == nil {
 		p.cfg.Log.Info("published the silent nodes", "nodes", nodes)
 	}
 	return err
 }
 
-// writeAnnotation creates the Lease, or updates base, with one annotation changed. writer is the name of this node.
-func (c Config) writeAnnotation(ctx context.Context, base *coordinationv1.Lease, writer, key, value string) error {
+// writeAnnotations creates the Lease, or updates base, with some annotations changed. writer is the name of this node.
+func (c Config) writeAnnotations(
+	ctx context.Context, base *coordinationv1.Lease, writer string, annotations map[string]string,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 
@@ -201,7 +200,9 @@ func (c Config) writeAnnotation(ctx context.Context, base *coordinationv1.Lease,
 		lease = base.DeepCopy()
 	}
 
-	metav1.SetMetaDataAnnotation(&lease.ObjectMeta, key, value)
+	for key, value := range annotations {
+		metav1.SetMetaDataAnnotation(&lease.ObjectMeta, key, value)
+	}
 	lease.Spec.HolderIdentity = &writer
 	lease.Spec.RenewTime = new(metav1.NowMicro())
 

@@ -3,7 +3,6 @@ package deadnodes
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -11,32 +10,24 @@ import (
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/liveness/observer"
 )
 
-const (
-	// probeTimeout is how long an agent that hears no other agent waits for the API, before it counts as cut off.
-	probeTimeout = 2 * time.Second
-	// probeInterval is the pause between two probes.
-	probeInterval = time.Second
-	// maxVerdictRetryDelay is short, because only the recorders and the accused nodes write.
-	maxVerdictRetryDelay = 2 * time.Second
-)
+// maxVerdictRetryDelay is short, because only the recorders and the accused nodes write.
+const maxVerdictRetryDelay = 2 * time.Second
 
 // storedVerdict is an element of VerdictsAnnotation.
 type storedVerdict struct {
 	observer.Verdict
-	Time time.Time `json:"time"` // by the recorder's clock
+	Time time.Time `json:"time"` // by the recorder's clock; it only tells two verdicts on a node apart
 }
 
 // seenVerdict is a verdict that this process has read.
 type seenVerdict struct {
 	storedVerdict
-	id      observer.ID
-	seenAt  time.Time
-	isValid bool // the verdict has a quorum, and was not left behind long ago
+	id     observer.ID
+	seenAt time.Time
 }
 
 // readVerdicts returns the verdicts in a Lease, which may be nil. Those in previous keep their age. A malformed
@@ -57,19 +48,17 @@ func readVerdicts(lease *coordinationv1.Lease, previous []seenVerdict, now time.
 		if i := slices.IndexFunc(previous, isSame); i >= 0 {
 			seen.seenAt = previous[i].seenAt
 		}
-
-		seen.isValid = v.HasQuorum() && seen.seenAt.Sub(v.Time) <= abandonedLeaseAge
 		verdicts = append(verdicts, seen)
 	}
 	return verdicts
 }
 
-// getVerdicts returns the Lease and its verdicts, which the caller must not modify. isSynced is false until the Lease
-// has been read.
-func (r *leaseState) getVerdicts() (lease *coordinationv1.Lease, verdicts []seenVerdict, isSynced bool) {
+// getVerdicts returns the Lease, its verdicts and its Roster, which the caller must not modify. isSynced is false until
+// the Lease has been read.
+func (r *leaseState) getVerdicts() (_ *coordinationv1.Lease, _ []seenVerdict, _ *observer.Roster, isSynced bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.lease, r.verdicts, r.listedSince != nil
+	return r.lease, r.verdicts, r.roster, r.listedSince != nil
 }
 
 // VerdictStore reads and writes the verdicts for one agent. It implements heartbeat.VerdictStore, and sends no requests
@@ -82,35 +71,32 @@ type VerdictStore struct {
 	needed     chan struct{} // closed by the first Read
 	markNeeded func()
 
-	decision       atomic.Pointer[observer.Decision] // nil after Clear
-	probeWanted    chan struct{}
-	apiUnreachable atomic.Bool
+	decision atomic.Pointer[observer.Decision] // nil after Clear
 }
 
 // NewVerdictStore returns the VerdictStore for a node.
 func NewVerdictStore(cfg Config, node string) *VerdictStore {
 	s := &VerdictStore{
-		cfg:         cfg,
-		nodeName:    node,
-		state:       newLeaseState(),
-		needed:      make(chan struct{}),
-		probeWanted: make(chan struct{}),
+		cfg:      cfg,
+		nodeName: node,
+		state:    newLeaseState(),
+		needed:   make(chan struct{}),
 	}
 	s.markNeeded = sync.OnceFunc(func() { close(s.needed) })
 	s.decision.Store(&observer.Decision{})
 	return s
 }
 
-// Read returns the verdicts, and the result of the last probe of the API.
-func (s *VerdictStore) Read() observer.Input {
+// Read returns the verdicts and the Roster.
+func (s *VerdictStore) Read() (in observer.Input, isSynced bool) {
 	s.markNeeded()
 
-	_, verdicts, _ := s.state.getVerdicts()
-	in := observer.Input{Listing: observer.Listing{}, APIUnreachable: s.apiUnreachable.Load()}
+	_, verdicts, roster, isSynced := s.state.getVerdicts()
+	in = observer.Input{Listing: observer.Listing{}, Roster: roster}
 	for _, v := range verdicts {
-		in.Listing[v.id] = observer.Entry{Node: v.Node, InForce: v.isValid && time.Since(v.seenAt) < entryTTL}
+		in.Listing[v.id] = observer.Entry{Node: v.Node, InForce: v.HasQuorum(), Expired: time.Since(v.seenAt) >= entryTTL}
 	}
-	return in
+	return in, isSynced
 }
 
 // Submit makes Run carry out a decision, in place of the previous one.
@@ -118,17 +104,8 @@ func (s *VerdictStore) Submit(d observer.Decision) {
 	if previous := s.decision.Swap(&d); previous != nil {
 		s.logChanges(*previous, d)
 	}
-	if len(d.Add)+len(d.Remove) > 0 {
+	if len(d.Add)+len(d.Remove) > 0 || d.RosterUpdate.From != d.RosterUpdate.To {
 		s.state.changed.Notify()
-	}
-
-	if !d.ProbeAPI {
-		s.apiUnreachable.Store(false) // the result must not outlive this loss of contact
-		return
-	}
-	select {
-	case s.probeWanted <- struct{}{}:
-	default: // a probe is running, or has just ended
 	}
 }
 
@@ -140,14 +117,9 @@ func (s *VerdictStore) logChanges(previous, next observer.Decision) {
 	default:
 		s.cfg.Log.Info("this agent holds back verdicts on silent nodes", "reason", next.Hold)
 	}
-
-	if next.Self != previous.Self {
-		s.cfg.Log.Info("the heartbeat state of this node has changed", "withdrawsAddresses", next.Self != 0,
-			"cutOff", next.ProbeAPI)
-	}
 }
 
-// Clear makes Run remove all verdicts, until the next Submit.
+// Clear makes Run remove all verdicts and the Roster, until the next Submit.
 func (s *VerdictStore) Clear() {
 	s.decision.Store(nil)
 	s.state.changed.Notify()
@@ -164,7 +136,6 @@ func (s *VerdictStore) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { s.state.watch(ctx, s.cfg) })
-	running.Go(func() { s.probeOnRequest(ctx) })
 
 	var retryDelay time.Duration
 	warned := false
@@ -199,22 +170,40 @@ func (s *VerdictStore) Run(ctx context.Context) error {
 
 // write applies the latest decision to the Lease, if that changes anything.
 func (s *VerdictStore) write(ctx context.Context) (attempted bool, err error) {
-	lease, current, isSynced := s.state.getVerdicts()
-	next, changed := applyDecision(current, s.decision.Load(), time.Now())
-	if !isSynced || !changed {
-		return false, nil
+	lease, current, roster, isSynced := s.state.getVerdicts()
+	decision := s.decision.Load()
+
+	annotations := map[string]string{}
+	next, changed := applyDecision(current, decision, time.Now())
+	if changed {
+		encoded, _ := json.Marshal(next) // cannot fail for these types
+		annotations[VerdictsAnnotation] = string(encoded)
 	}
 
-	encoded, _ := json.Marshal(next) // cannot fail for these types
-	if err := s.cfg.writeAnnotation(ctx, lease, s.nodeName, VerdictsAnnotation, string(encoded)); err != nil {
+	update := observer.RosterUpdate{From: roster}
+	if decision != nil {
+		update = decision.RosterUpdate
+	}
+	if update.From == roster && update.To != roster {
+		if encoded := encodeRoster(update.To); encoded != "" || roster != nil {
+			annotations[RosterAnnotation] = encoded
+		}
+	}
+
+	if !isSynced || len(annotations) == 0 {
+		return false, nil
+	}
+	if err := s.cfg.writeAnnotations(ctx, lease, s.nodeName, annotations); err != nil {
 		return true, err
 	}
 
-	var nodes []string
-	for _, v := range next {
-		nodes = append(nodes, v.Node)
+	if changed {
+		var nodes []string
+		for _, v := range next {
+			nodes = append(nodes, v.Node)
+		}
+		s.cfg.Log.Info("published the verdicts on silent nodes", "nodes", nodes)
 	}
-	s.cfg.Log.Info("published the verdicts on silent nodes", "nodes", nodes)
 	return true, nil
 }
 
@@ -240,27 +229,4 @@ func applyDecision(current []seenVerdict, d *observer.Decision, now time.Time) (
 		}
 	}
 	return next, changed
-}
-
-// probeOnRequest finds out whether the API answers, whenever Submit asks for it. A refusal is an answer too.
-func (s *VerdictStore) probeOnRequest(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-s.probeWanted:
-		}
-
-		probeCtx, cancel := context.WithTimeout(ctx, probeTimeout)
-		_, err := s.cfg.Client.CoordinationV1().Leases(s.cfg.Namespace).Get(probeCtx, LeaseName, metav1.GetOptions{})
-		cancel()
-
-		var answer *apierrors.StatusError
-		s.apiUnreachable.Store(err != nil && !errors.As(err, &answer))
-
-		select {
-		case <-ctx.Done():
-		case <-time.After(probeInterval):
-		}
-	}
 }

@@ -2,20 +2,16 @@ package deadnodes
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	coordinationv1 "k8s.io/api/coordination/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
-	clienttesting "k8s.io/client-go/testing"
 
 	"minato/internal/liveness/heartbeat"
 	"minato/internal/liveness/observer"
@@ -43,8 +39,9 @@ func (c *cluster) wantInForce(store *VerdictStore, want ...string) {
 	synctest.Sleep(time.Second)
 
 	var got []string
-	for _, entry := range store.Read().Listing {
-		if entry.InForce {
+	in, _ := store.Read()
+	for _, entry := range in.Listing {
+		if entry.InForce && !entry.Expired {
 			got = append(got, entry.Node)
 		}
 	}
@@ -63,16 +60,17 @@ func TestReadersCheckAVerdict(t *testing.T) {
 		observers, time string
 		want            []string
 	}{
-		"a quorum":           {`["a","b","c"]`, now, []string{"x"}},
-		"two observers":      {`["a","b"]`, now, nil},
-		"one observer twice": {`["a","b","a"]`, now, nil},
-		"the node itself":    {`["a","b","x"]`, now, nil},
-		"left behind":        {`["a","b","c"]`, longAgo, nil},
-		"malformed":          {`["a","b","c"`, now, nil},
+		"a quorum":                    {`["a","b","c"]`, now, []string{"x"}},
+		"two observers":               {`["a","b"]`, now, nil},
+		"one observer twice":          {`["a","b","a"]`, now, nil},
+		"the node itself":             {`["a","b","x"]`, now, nil},
+		"the reader's clock is ahead": {`["a","b","c"]`, longAgo, []string{"x"}},
+		"malformed":                   {`["a","b","c"`, now, nil},
 	} {
 		inCluster(t, name, func(c *cluster) {
 			text := fmt.Sprintf(`[{"node":"x","observers":%s,"time":%q}]`, tt.observers, tt.time)
-			if err := c.config().writeAnnotation(c.t.Context(), nil, "a", VerdictsAnnotation, text); err != nil {
+			annotations := map[string]string{VerdictsAnnotation: text}
+			if err := c.config().writeAnnotations(c.t.Context(), nil, "a", annotations); err != nil {
 				c.t.Fatal(err)
 			}
 
@@ -95,9 +93,9 @@ func TestDecisionsAreWritten(t *testing.T) {
 			{Node: "x", Observers: observers}, {Node: "y", Observers: observers}}})
 		c.wantInForce(store, "x", "y")
 
-		// Earlier releases read the other annotation, and check no quorum.
-		c.agents["a"].SetMembership(heartbeat.Membership{FromVerdicts: true,
-			Peers: []model.Peer{{NodeName: "x", State: model.PeerDead}, {NodeName: "y", State: model.PeerDead}}})
+		// Readers check no quorum for the other annotation.
+		c.agents["a"].SetMembership(heartbeat.Membership{FromVerdicts: true, Liveness: model.Liveness{
+			Peers: []model.Peer{{NodeName: "x", State: model.PeerDead}, {NodeName: "y", State: model.PeerDead}}}})
 		synctest.Sleep(time.Second)
 		lease, err := c.client.CoordinationV1().Leases("minato-system").Get(c.t.Context(), LeaseName, metav1.GetOptions{})
 		if err != nil || lease.Annotations[DeadNodesAnnotation] != "" {
@@ -122,29 +120,28 @@ func TestASmallClusterSendsNoRequestsForVerdicts(t *testing.T) {
 	})
 }
 
-func TestOnlyAnAPIThatDoesNotAnswerIsUnreachable(t *testing.T) {
-	for err, want := range map[error]bool{
-		errors.New("no route to host"):                                            true,
-		apierrors.NewForbidden(coordinationv1.Resource("leases"), LeaseName, nil): false,
-	} {
-		inCluster(t, err.Error(), func(c *cluster) {
-			c.client.PrependReactor("get", "leases", func(clienttesting.Action) (bool, runtime.Object, error) {
-				return true, nil, err
-			})
-			store, stop := c.startStore()
-			defer stop()
-			c.wantInForce(store)
-
-			store.Submit(observer.Decision{ProbeAPI: true})
-			synctest.Wait()
-			if got := store.Read().APIUnreachable; got != want {
-				c.t.Errorf("unreachable: %t, want %t", got, want)
+func TestTheRosterIsWrittenOnlyOverTheVersionThatWasRead(t *testing.T) {
+	inCluster(t, "write, keep and clear", func(c *cluster) {
+		store, stop := c.startStore()
+		defer stop()
+		wantRoster := func(want *observer.Roster) {
+			c.t.Helper()
+			store.Read()
+			synctest.Sleep(time.Second)
+			if in, _ := store.Read(); !reflect.DeepEqual(in.Roster, want) {
+				c.t.Errorf("got %+v, want %+v", in.Roster, want)
 			}
+		}
 
-			store.Submit(observer.Decision{})
-			if store.Read().APIUnreachable {
-				c.t.Error("the result outlives the loss of contact")
-			}
-		})
-	}
+		first := &observer.Roster{
+			Default:    observer.Profile{SupportsDSR: true, Interfaces: `[{"name":"eth0"}]`},
+			Exceptions: map[string]observer.Profile{"x": {}, "y": {SupportsDSR: true}, "z": {}},
+		}
+		store.Submit(observer.Decision{RosterUpdate: observer.RosterUpdate{To: first}})
+		wantRoster(first)
+		store.Submit(observer.Decision{RosterUpdate: observer.RosterUpdate{To: &observer.Roster{}}})
+		wantRoster(first)
+		store.Clear()
+		wantRoster(nil)
+	})
 }

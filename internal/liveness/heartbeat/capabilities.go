@@ -30,12 +30,11 @@ func (h *Heartbeat) setCapability(bit uint64, enabled bool) {
 // seenAllPeersBit. A stopped agent keeps its capabilities, because its nftables rules stay in the kernel. The caller
 // must hold h.mu.
 func (h *Heartbeat) fillCapabilities(peers []model.Peer, members []Member) {
-	h.setCapability(seenAllPeersBit, h.hasSeenAllPeers(peers, members))
+	h.setCapability(seenAllPeersBit, hasSeenAllPeers(peers, members))
 
 	for i, peer := range peers {
 		number := h.lastSequenceFrom(peer.NodeName)
 		peers[i].SupportsDSR = number&dsrBit != 0
-		peers[i].ElectionV2 = number&electionV2Bit != 0
 		peers[i].SeenAllPeers = number&seenAllPeersBit != 0
 		peers[i].ComparesInterfaces = number&interfacesBit != 0
 
@@ -46,11 +45,11 @@ func (h *Heartbeat) fillCapabilities(peers []model.Peer, members []Member) {
 	}
 }
 
-// hasSeenAllPeers reports whether this agent has received a heartbeat from every agent that may be running, and whether
-// all live agents advertise electionV2Bit. peers must be sorted by name.
-func (h *Heartbeat) hasSeenAllPeers(peers []model.Peer, members []Member) bool {
+// hasSeenAllPeers reports whether this agent has received a heartbeat from every agent that may be running. peers must
+// be sorted by name.
+func hasSeenAllPeers(peers []model.Peer, members []Member) bool {
 	for _, member := range members {
-		i, heard := slices.BinarySearchFunc(peers, member.Name, func(peer model.Peer, name string) int {
+		_, heard := slices.BinarySearchFunc(peers, member.Name, func(peer model.Peer, name string) int {
 			return strings.Compare(peer.NodeName, name)
 		})
 
@@ -58,13 +57,8 @@ func (h *Heartbeat) hasSeenAllPeers(peers []model.Peer, members []Member) bool {
 		if !heard && mayBeRunning {
 			return false
 		}
-
-		isAlive := heard && peers[i].State < model.PeerDead
-		if isAlive && h.lastSequenceFrom(member.Name)&electionV2Bit == 0 {
-			return false
-		}
 	}
-	return len(members) > 0 // members is empty if the cluster is too large for heartbeats
+	return true
 }
 
 // lastSequenceFrom returns the sequence number of the last heartbeat from the named agent, which may be this one. The

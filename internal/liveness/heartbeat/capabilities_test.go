@@ -29,18 +29,18 @@ func TestAnAgentJoinsDirectServerReturnWithMessagesOfVersion2(t *testing.T) {
 		}
 		for _, h := range agents {
 			if p := h.lastReported.Peers; len(p) != 2 || p[0].SupportsDSR != joined || p[1].SupportsDSR ||
-				!p[0].ElectionV2 || !p[1].ElectionV2 || !p[0].SeenAllPeers || !p[1].SeenAllPeers {
+				!p[0].SeenAllPeers || !p[1].SeenAllPeers {
 				t.Errorf("joined %t: %s has %+v", joined, h.cfg.Self.Name, p)
 			}
 		}
 		if sent := out[all[1].Addr]; sent[len(magic)] != 2 || len(sent) != headerLen+len("a")+32 {
-			t.Errorf("joined %t: an older agent cannot read %x", joined, sent)
+			t.Errorf("joined %t: the message is not of version 2: %x", joined, sent)
 		}
 	}
 }
 
 func TestWhenAnAgentHasHeardAllOthers(t *testing.T) {
-	const older, current = linkReportsBit, linkReportsBit | electionV2Bit
+	const current = linkReportsBit | electionV2Bit
 	for _, c := range []struct {
 		name   string
 		other  Member
@@ -48,9 +48,8 @@ func TestWhenAnAgentHasHeardAllOthers(t *testing.T) {
 		state  model.PeerState
 		want   bool
 	}{
-		{"a current agent", Member{}, current, model.PeerHealthy, true},
-		{"an older one", Member{}, older, model.PeerNew, false},
-		{"an older one that is gone", Member{}, older, model.PeerStopped, true},
+		{"a running agent", Member{}, current, model.PeerHealthy, true},
+		{"one that is gone", Member{}, current, model.PeerStopped, true},
 		{"one that was never heard", Member{}, 0, 0, false},
 		{"a node that is NotReady", Member{KnownDown: true}, 0, 0, true},
 		{"a node without an agent", Member{NoAgent: true}, 0, 0, true},

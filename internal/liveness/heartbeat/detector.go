@@ -8,13 +8,25 @@ import (
 	"minato/internal/model"
 )
 
-// detector is the failure detector of one agent. It records when each peer was last heard, and decides which peers are
-// alive. It never reads a clock; callers pass in the time.
+// detector is the failure detector of the mesh. It never reads a clock; callers pass in the time.
+//
+// An agent that was heard before and then sends nothing for 600 ms has failed. If only a node's agent has exited, the
+// node's kernel answers with ICMP "port unreachable". Other nodes then take over its addresses, but keep using its pods.
+//
+// An agent is partitioned when it hears fewer than half of the agents that it has heard before, counting itself. Agents
+// that the API reports as down are not counted. Of two equal halves, the one that hears Config.TieBreaker is not
+// partitioned. A partitioned agent says so in its heartbeats, and takes a silent node for dead only after an ICMP
+// "host unreachable", or if the API agrees.
+//
+// An agent that comes back counts as new for a few seconds, so that an unstable link does not move addresses back and
+// forth. If this process stalls, the stall is not held against the other agents.
 type detector struct {
 	selfName        string
 	tieBreakerName  string                // the name of Config.TieBreaker; empty if there is none
 	peers           map[string]peerRecord // keyed by name
 	ownState        model.PeerState
+	isCutOff        bool // this agent is partitioned, or is recovering from that
+	startedAt       time.Time
 	recoveringSince time.Time // when this agent last came back after a stall or a partition
 	healthyAt       time.Time // when this agent's recovery ends, and it counts as healthy again
 	evaluatedAt     time.Time // when evaluateMembership was last called
@@ -27,11 +39,19 @@ type peerRecord struct {
 	state           model.PeerState // the state that the peer reported in that heartbeat
 	recoveringSince time.Time       // when the peer last started to report that it is recovering
 	portClosedAt    time.Time       // when the peer's node last answered with ICMP "port unreachable"
+	unreachableAt   time.Time       // when a heartbeat to the peer last caused an ICMP "host unreachable"
+	hasFailed       bool            // the record has listed the peer as dead or stopped since its last heartbeat
 }
 
 // newDetector returns a detector for an agent that starts out healthy. The tie-breaker is assumed to be alive at first.
 func newDetector(selfName, tieBreakerName string, now time.Time) detector {
-	d := detector{selfName: selfName, tieBreakerName: tieBreakerName, peers: map[string]peerRecord{}, evaluatedAt: now}
+	d := detector{
+		selfName:       selfName,
+		tieBreakerName: tieBreakerName,
+		peers:          map[string]peerRecord{},
+		startedAt:      now,
+		evaluatedAt:    now,
+	}
 	if tieBreakerName != "" {
 		d.peers[tieBreakerName] = peerRecord{heardAt: now}
 	}
@@ -47,13 +67,32 @@ func (d *detector) recordHeartbeat(name string, state model.PeerState, now time.
 	d.peers[name] = peerRecord{heardAt: now, state: state, recoveringSince: peer.recoveringSince}
 }
 
-// recordPortClosed records that a peer's node is up, but no agent is listening on it. Peers that have never been heard
-// are ignored.
-func (d *detector) recordPortClosed(name string, now time.Time) {
-	if peer, known := d.peers[name]; known {
-		peer.portClosedAt = now
-		d.peers[name] = peer
+// recordICMPError records an error about a heartbeat to a peer. Peers that have never been heard are ignored.
+func (d *detector) recordICMPError(name string, kind icmpKind, now time.Time) {
+	peer, known := d.peers[name]
+	if !known {
+		return
 	}
+
+	if kind == portClosed {
+		peer.portClosedAt = now
+	} else {
+		peer.unreachableAt = now
+	}
+	d.peers[name] = peer
+}
+
+// adoptFailure takes over what the observers know about a peer that this detector has never heard.
+func (d *detector) adoptFailure(peer model.Peer, now time.Time) {
+	if _, known := d.peers[peer.NodeName]; known || peer.State < model.PeerDead {
+		return
+	}
+
+	silence := 2 * peerTimeout
+	if peer.State == model.PeerStopped {
+		silence += nodeNotReadyDeadline
+	}
+	d.peers[peer.NodeName] = peerRecord{heardAt: now.Add(-silence), hasFailed: true}
 }
 
 // resumeAfterPause restarts the peers' timeouts after this agent was unable to receive heartbeats for a while. Peers
@@ -103,13 +142,13 @@ func (d *detector) hasStalled(now time.Time) bool {
 // evaluateMembership decides which agents are alive, and forgets peers that are no longer members. It must be called
 // every heartbeatInterval.
 func (d *detector) evaluateMembership(now time.Time, members []Member) Membership {
-	// Forget the peers that have left the cluster. The keys of knownDown are the current members and the tie-breaker.
-	knownDown := map[string]bool{d.tieBreakerName: false}
+	// Forget the peers that have left the cluster.
+	membersByName := map[string]Member{d.tieBreakerName: {}}
 	for _, member := range members {
-		knownDown[member.Name] = member.KnownDown
+		membersByName[member.Name] = member
 	}
 	maps.DeleteFunc(d.peers, func(name string, _ peerRecord) bool {
-		_, isMember := knownDown[name]
+		_, isMember := membersByName[name]
 		return !isMember
 	})
 
@@ -119,26 +158,36 @@ func (d *detector) evaluateMembership(now time.Time, members []Member) Membershi
 	d.extendPeerTimeouts(now.Sub(d.evaluatedAt) - heartbeatInterval)
 	d.evaluatedAt = now
 
-	states, counts := d.classifyPeers(now, knownDown)
+	counts := d.countPeers(now, membersByName)
 	d.endRecoveryIfPeerDid(now)
 	d.updateOwnState(now, counts)
-	d.promoteRecoveredPeers(now, states)
 
-	// If most agents are late or missing at once, the fault is probably on this agent's side.
-	onTime := counts.alive - counts.late
-	if onTime < counts.missing+counts.late {
+	// Heartbeats are not sent at the same moment, so an agent that is being cut off loses the others one by one.
+	if onTime := counts.alive - counts.late; onTime < counts.missing+counts.late {
 		d.majorityLateAt = now
 	}
+	trustsSilence := !d.isCutOff && now.Sub(d.majorityLateAt) > peerTimeout/2
 
 	membership := Membership{
+		Liveness:            model.Liveness{Self: d.selfName, Standing: d.standing(counts)},
 		TieBreakerReachable: d.tieBreakerName == "" || now.Sub(d.peers[d.tieBreakerName].heardAt) <= tieBreakerTimeout,
-		SuspectsLocalFault:  counts.missing > 0 && now.Sub(d.majorityLateAt) <= peerTimeout/2,
 	}
+
 	// The result includes this agent, but not the tie-breaker, which announces nothing.
-	states[d.selfName] = d.ownState
-	delete(states, d.tieBreakerName)
-	for _, name := range slices.Sorted(maps.Keys(states)) {
-		membership.Peers = append(membership.Peers, model.Peer{NodeName: name, State: states[name]})
+	peers := map[string]model.Peer{d.selfName: {State: d.ownState}}
+	for name := range d.peers {
+		peers[name] = d.judgePeer(now, name, membersByName[name], trustsSilence)
+	}
+	delete(peers, d.tieBreakerName)
+
+	for _, name := range slices.Sorted(maps.Keys(peers)) {
+		peer := peers[name]
+		peer.NodeName = name
+		// Agents that are cut off leave their plans as they were, so that they agree without hearing each other.
+		if d.isCutOff && peer.State < model.PeerDead {
+			peer.State = model.PeerHealthy
+		}
+		membership.Peers = append(membership.Peers, peer)
 	}
 	return membership
 }
@@ -147,21 +196,18 @@ func (d *detector) evaluateMembership(now time.Time, members []Member) Membershi
 type peerCounts struct {
 	alive   int  // agents that were heard within peerTimeout, including this one
 	late    int  // alive peers whose last heartbeat is older than half of peerTimeout
-	missing int  // peers that have timed out, unless the API or an ICMP error explains why
+	missing int  // peers that have timed out, unless the API explains why, or they are known to be stopped
+	stopped int  // peers whose port is closed, although the API reports a ready agent
 	winsTie bool // this agent hears the tie-breaker, or there is none
 }
 
-// classifyPeers returns the state of every peer, and counts the live and missing ones. knownDown lists the nodes that
-// the Kubernetes API reports as down.
-func (d *detector) classifyPeers(now time.Time, knownDown map[string]bool) (map[string]model.PeerState, peerCounts) {
-	states := map[string]model.PeerState{}
+func (d *detector) countPeers(now time.Time, members map[string]Member) peerCounts {
 	counts := peerCounts{alive: 1, winsTie: d.tieBreakerName == ""} // this agent counts as alive
-
 	for name, peer := range d.peers {
 		age := now.Sub(peer.heardAt)
+		isClosed := now.Sub(peer.portClosedAt) <= portClosedTTL
 		switch {
 		case age <= peerTimeout:
-			states[name] = peer.state
 			counts.alive++
 			if age > peerTimeout/2 {
 				counts.late++
@@ -169,23 +215,50 @@ func (d *detector) classifyPeers(now time.Time, knownDown map[string]bool) (map[
 			if name == d.tieBreakerName {
 				counts.winsTie = true
 			}
-		case now.Sub(peer.portClosedAt) <= portClosedTTL:
-			// The node answers with ICMP "port unreachable", so it is up and only its agent is gone.
-			states[name] = model.PeerStopped
-		case knownDown[name]:
-			// The Kubernetes API confirms that the node is down, so it is not counted as a sign of a network partition.
-			states[name] = model.PeerDead
-		case age > nodeNotReadyDeadline:
-			// Kubernetes would have marked a dead node NotReady by now. It has not, so only the agent is gone.
-			states[name] = model.PeerStopped
-			counts.missing++
+		case members[name].KnownDown, isClosed && members[name].NoAgent:
+		case isClosed && peer.hasFailed:
+			counts.stopped++
 		default:
-			// The node has either died or been cut off from this one.
-			states[name] = model.PeerDead
-			counts.missing++
+			counts.missing++ // also if many ports are closed at once, as by a firewall that rejects packets
 		}
 	}
-	return states, counts
+	return counts
+}
+
+func (d *detector) standing(counts peerCounts) model.Standing {
+	switch {
+	case d.isCutOff:
+		return model.CutOff
+	case d.tieBreakerName == "" && counts.alive <= counts.missing+counts.stopped:
+		return model.Tied
+	}
+	return model.InMajority
+}
+
+// judgePeer returns the state of a peer, and remembers whether it has failed. Unless trustsSilence is true, it takes
+// more than silence for that.
+func (d *detector) judgePeer(now time.Time, name string, member Member, trustsSilence bool) model.Peer {
+	peer := d.peers[name]
+	age := now.Sub(peer.heardAt)
+	if age <= peerTimeout {
+		return model.Peer{State: d.reportedState(now, peer)}
+	}
+
+	isClosed := now.Sub(peer.portClosedAt) <= portClosedTTL
+	isDown := member.KnownDown || now.Sub(peer.unreachableAt) <= unreachableTTL
+	hasProof := isDown || (isClosed && member.NoAgent)
+	if !peer.hasFailed && !trustsSilence && !hasProof {
+		return model.Peer{State: peer.state, Unheard: true}
+	}
+
+	peer.hasFailed = true
+	d.peers[name] = peer
+
+	// Kubernetes marks a dead node NotReady in time. If it has not, only the agent is gone.
+	if isClosed || (age > nodeNotReadyDeadline && !isDown) {
+		return model.Peer{State: model.PeerStopped}
+	}
+	return model.Peer{State: model.PeerDead}
 }
 
 // endRecoveryIfPeerDid ends this agent's recovery early if a peer that came back at the same time is already healthy.
@@ -204,24 +277,22 @@ func (d *detector) updateOwnState(now time.Time, counts peerCounts) {
 	switch {
 	case partitioned:
 		d.ownState = model.PeerPartitioned
+		d.isCutOff = true
 		d.startRecovery(now)
 	case now.Before(d.healthyAt):
 		d.ownState = model.PeerNew
 	default:
 		d.ownState = model.PeerHealthy
+		d.isCutOff = false
 	}
 }
 
-// promoteRecoveredPeers runs when this agent has just become healthy. It marks the peers that came back at the same
-// time as healthy too, without waiting for their next heartbeats to say so.
-func (d *detector) promoteRecoveredPeers(now time.Time, states map[string]model.PeerState) {
+// reportedState returns the state of a peer that is heard. When this agent has just become healthy, so have the peers
+// that came back at the same time, although their next heartbeats have yet to say so.
+func (d *detector) reportedState(now time.Time, peer peerRecord) model.PeerState {
 	justBecameHealthy := d.ownState == model.PeerHealthy && now.Sub(d.healthyAt) <= peerTimeout
-	if !justBecameHealthy {
-		return
+	if peer.state == model.PeerNew && justBecameHealthy && d.recoveredTogether(peer) {
+		return model.PeerHealthy
 	}
-	for name, state := range states {
-		if state == model.PeerNew && d.recoveredTogether(d.peers[name]) {
-			states[name] = model.PeerHealthy
-		}
-	}
+	return peer.state
 }

@@ -42,12 +42,20 @@ func (s *story) pass(d time.Duration, loud ...string) Membership {
 	return v
 }
 
-// are compares the states with text like "a=fit me=new", with " off" at the end while the witness is not heard.
+// are compares the states with text like "a=fit me=new", with "?" for an unheard peer. It ends with the standing
+// of an agent in doubt, and with "off" while the witness is not heard.
 func (s *story) are(v Membership, want string) {
 	s.t.Helper()
 	var all []string
 	for _, p := range v.Peers {
-		all = append(all, fmt.Sprintf("%s=%s", p.NodeName, [...]string{"fit", "new", "cut", "silent", "stopped"}[p.State]))
+		state := [...]string{"fit", "new", "cut", "silent", "stopped"}[p.State]
+		if p.Unheard {
+			state += "?"
+		}
+		all = append(all, fmt.Sprintf("%s=%s", p.NodeName, state))
+	}
+	if v.InDoubt() {
+		all = append(all, [...]string{model.Tied: "tied", model.CutOff: "cut"}[v.Standing])
 	}
 	if !v.TieBreakerReachable {
 		all = append(all, "off")
@@ -80,10 +88,12 @@ func TestAStallOfThisAgentDoesNotReviveADeadOne(t *testing.T) {
 func TestWhoHearsNobodyIsCutOffAndNewAfterwards(t *testing.T) {
 	s := begin(t, "lan", "a", "b")
 	s.pass(time.Second, "lan", "a", "b")
-	s.are(s.pass(time.Second), "a=silent b=silent me=cut")
-	s.are(s.pass(tieBreakerTimeout), "a=silent b=silent me=cut off")
-	s.are(s.pass(heartbeatInterval, "lan", "a", "b"), "a=fit b=fit me=new")
-	s.are(s.pass(recoveryDelay-2*heartbeatInterval, "lan", "a", "b"), "a=fit b=fit me=new")
+	s.are(s.pass(time.Second), "a=fit? b=fit? me=fit cut")
+	s.are(s.pass(tieBreakerTimeout), "a=fit? b=fit? me=fit cut off")
+	s.reports(model.PeerPartitioned)
+	s.are(s.pass(heartbeatInterval, "lan", "a", "b"), "a=fit b=fit me=fit cut")
+	s.are(s.pass(recoveryDelay-2*heartbeatInterval, "lan", "a", "b"), "a=fit b=fit me=fit cut")
+	s.reports(model.PeerNew)
 	s.are(s.pass(2*heartbeatInterval, "lan", "a", "b"), "a=fit b=fit me=fit")
 }
 
@@ -92,7 +102,7 @@ func TestOfTwoHalvesTheOneWithTheWitnessGoesOn(t *testing.T) {
 	with.pass(time.Second, "lan", "a", "b")
 	without.pass(time.Second, "lan", "a", "b")
 	with.are(with.pass(time.Second, "lan"), "a=silent b=silent me=fit")
-	without.are(without.pass(time.Second, "a"), "a=fit b=silent me=cut")
+	without.are(without.pass(time.Second, "a"), "a=fit b=fit? me=fit cut")
 }
 
 func TestOfTwoNodesTheLivingOneGoesOnThanksToTheWitness(t *testing.T) {
@@ -101,20 +111,22 @@ func TestOfTwoNodesTheLivingOneGoesOnThanksToTheWitness(t *testing.T) {
 	s.are(s.pass(time.Second, "lan"), "a=silent me=fit")
 }
 
-func TestWithoutAWitnessHalfIsEnough(t *testing.T) {
+func TestWithoutAWitnessHalfIsATie(t *testing.T) {
 	s := begin(t, "", "a")
 	s.pass(time.Second, "a")
-	s.are(s.pass(time.Second), "a=silent me=fit")
+	s.are(s.pass(peerTimeout+heartbeatInterval), "a=silent me=fit tied")
+	s.reports(model.PeerHealthy)
 }
 
 func TestWhoIsAwayByTheAPIDoesNotCount(t *testing.T) {
 	s := begin(t, "lan", "a", "b", "c", "d")
 	s.pass(time.Second, "lan", "a", "b", "c", "d")
-	s.are(s.pass(time.Second, "lan"), "a=silent b=silent c=silent d=silent me=cut")
+	s.are(s.pass(time.Second, "lan"), "a=fit? b=fit? c=fit? d=fit? me=fit cut")
 	for i := range 4 {
 		s.members[i].KnownDown = true
 	}
-	s.are(s.pass(time.Second, "lan"), "a=silent b=silent c=silent d=silent me=new")
+	s.are(s.pass(time.Second, "lan"), "a=silent b=silent c=silent d=silent me=fit cut")
+	s.are(s.pass(recoveryDelay, "lan"), "a=silent b=silent c=silent d=silent me=fit")
 }
 
 func TestANodeThatStaysReadyHasOnlyLostItsAgent(t *testing.T) {
@@ -170,7 +182,7 @@ func TestWhoBecameNewLaterIsFitLater(t *testing.T) {
 func TestAWitnessThatWasNeverMembershipIsMissed(t *testing.T) {
 	s := begin(t, "lan", "a")
 	s.are(s.pass(heartbeatInterval), "me=fit")
-	s.are(s.pass(tieBreakerTimeout+heartbeatInterval), "me=cut off")
+	s.are(s.pass(tieBreakerTimeout+heartbeatInterval), "me=fit cut off")
 }
 
 func FuzzParse(f *testing.F) {
@@ -218,13 +230,59 @@ func TestTimeInWhichThisAgentDidNotRunIsNoSilence(t *testing.T) {
 
 // Heartbeats are not sent at the same moment, so an agent whose link fails loses the others one after the other.
 func TestWhoIsAboutToBeCutOffDoubtsTheSilenceOfOthers(t *testing.T) {
-	for loud, doubtful := range map[string]bool{"b": false, "": true} {
+	for loud, want := range map[string]string{"b": "a=silent b=fit me=fit", "": "a=fit? b=fit me=fit"} {
 		s := begin(t, "", "a", "b")
 		s.pass(time.Second, "a", "b")
 		s.pass(heartbeatInterval, "b")
-		v := s.pass(peerTimeout, strings.Fields(loud)...)
-		if s.are(v, "a=silent b=fit me=fit"); v.SuspectsLocalFault != doubtful {
-			t.Errorf("with %q still heard: doubtful is %t", loud, v.SuspectsLocalFault)
-		}
+		s.are(s.pass(peerTimeout, strings.Fields(loud)...), want)
 	}
+}
+
+// reports checks the state in the agent's own heartbeats.
+func (s *story) reports(want model.PeerState) {
+	s.t.Helper()
+	if s.h.ownState != want {
+		s.t.Errorf("the agent reports the state %d, want %d", s.h.ownState, want)
+	}
+}
+
+// passWithErrors lets time go by in which nobody is heard, and heartbeats to some nodes cause an ICMP error.
+func (s *story) passWithErrors(d time.Duration, kind icmpKind, nodes ...string) (v Membership) {
+	for range d / heartbeatInterval {
+		for _, node := range nodes {
+			s.h.recordICMPError(node, kind, s.now)
+		}
+		v = s.pass(heartbeatInterval)
+	}
+	return v
+}
+
+func TestAgentsThatReturnOneByOneTakeNobodyForDead(t *testing.T) {
+	s := begin(t, "", "a", "b")
+	s.pass(time.Second, "a", "b")
+	s.pass(time.Hour)
+	s.are(s.pass(2*heartbeatInterval, "a:cut"), "a=fit b=fit? me=fit cut")
+	s.are(s.pass(recoveryDelay, "a:new", "b:new"), "a=fit b=fit me=fit")
+}
+
+func TestANodeThatHasDiedEarlierStaysDeadForAnAgentThatIsCutOff(t *testing.T) {
+	s := begin(t, "", "a", "b")
+	s.pass(time.Second, "a", "b")
+	s.pass(time.Second, "a")
+	s.are(s.pass(time.Second), "a=fit? b=silent me=fit cut")
+}
+
+func TestAnUnreachableNodeIsDeadForAsLongAsItIsUnreachable(t *testing.T) {
+	s := begin(t, "", "a", "b")
+	s.pass(time.Second, "a", "b")
+	s.are(s.passWithErrors(2*nodeNotReadyDeadline, hostUnreachable, "a"), "a=silent b=fit? me=fit cut")
+}
+
+func TestAFirewallThatRejectsHeartbeatsStopsNoAgent(t *testing.T) {
+	s := begin(t, "", "a", "b")
+	s.pass(time.Second, "a", "b")
+	s.are(s.passWithErrors(time.Minute, portClosed, "a", "b"), "a=fit? b=fit? me=fit cut")
+
+	s.members[0].NoAgent, s.members[1].NoAgent = true, true
+	s.are(s.passWithErrors(time.Minute, portClosed, "a", "b"), "a=stopped b=stopped me=fit")
 }

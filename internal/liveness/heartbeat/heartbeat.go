@@ -1,24 +1,15 @@
-// Package heartbeat detects within a second that an agent has failed, so that load balancer addresses move before the
-// API server notices that a node is gone.
+// Package heartbeat keeps an agent's record of which nodes are dead, model.Liveness. It detects a failure within a
+// second or two, long before the API server notices that a node is gone. Two detectors feed the record:
 //
-// Every agent sends a small UDP packet to every other agent, ten times a second. An agent that was heard before and
-// then sends nothing for 600 ms has failed. An agent is partitioned when it hears fewer than half of the agents that it
-// has heard before, counting itself. It then reports that state in its heartbeats and announces nothing. If the cluster
-// splits into two equal halves, the half that hears the tie-breaker (Config.TieBreaker) continues. So at most one side
-// of a network partition announces, except that two equal halves without a tie-breaker both do.
+//   - In a small cluster, every agent sends a small UDP packet to every other agent, ten times a second. This is the
+//     mesh; see detector.go.
+//   - Above model.MaxSmallClusterNodes, package observer decides, and this package carries its messages.
 //
-// If only a node's agent has exited, the node's kernel answers with ICMP "port unreachable". Other nodes then take over
-// its addresses, but keep using its pods and the connections that it forwards.
+// When the cluster crosses that size, both run for a while, and each learns of the other's dead nodes; see record.go.
+// The readers of the record cannot tell which detector runs.
 //
-// Agents that the API reports as down are not counted. An agent that comes back counts as new for a few seconds, so
-// that an unstable link does not move addresses back and forth. If this process stalls, the stall is not held against
-// the other agents. Agents that share a process use RunInLockstep, which is immune to delays.
-//
-// The result is added to the agent's snapshots (model.Peer). Package announce then moves addresses, and model.Select
-// skips the endpoints of dead nodes.
-//
-// Sending to every other agent does not scale. Above model.MaxSmallClusterNodes, package observer decides instead, and
-// this package only carries its messages.
+// An agent that loses contact with most others cannot tell their failure from its own. It then takes nobody for dead,
+// and is in doubt: package lan asks the LAN before it announces an address.
 //
 // # Messages
 //
@@ -35,18 +26,19 @@
 //	32       HMAC-SHA256 of all preceding bytes, with the key that all agents share
 //
 // If the sender announces addresses, the version is 3, and the name is followed by a zero byte and
-// model.LANInterfaces as JSON. Older agents would discard such a message, so it is only sent to agents that support it.
+// model.LANInterfaces as JSON.
 //
 // The messages of package observer have version 4. The name is followed by a zero byte, the kind, a byte of flags, and
-// nine bytes for each vote: the node's ID and the finding.
+// nine bytes for each vote: the node's ID and the finding. A Hello has its interfaces in place of the votes.
 //
 // The highest bits of the message number advertise the sender's capabilities:
 //
-//	bit 63  understands version 3
+//	bit 63  always set; agents of 0.7 send version 3 only to such agents
 //	bit 62  supports direct server return
-//	bit 61  supports the second version of the election (package announce)
-//	bit 60  has seen bit 61 from all agents
+//	bit 61  always set; agents of 0.7 need it for the second version of the election (package announce)
+//	bit 60  has heard all agents
 //	bit 59  prefers announcers that have an interface for the address
+//	bit 58  goes by the observers' Roster
 //
 // Message numbers must increase, so a sender that clears a bit starts a new session.
 //
@@ -63,6 +55,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -88,9 +81,12 @@ const (
 	// portClosedTTL is how long an ICMP "port unreachable" counts as proof that a peer's node is up. The node's kernel
 	// sends about one per second.
 	portClosedTTL = 3 * time.Second
+	// unreachableTTL is how long an ICMP "host unreachable" counts as proof that a peer's node is down. They come every
+	// three seconds.
+	unreachableTTL = 10 * time.Second
 	// nodeNotReadyDeadline is the time by which Kubernetes will certainly have marked a dead node NotReady. By default,
 	// that takes 50 s.
-	nodeNotReadyDeadline = 90 * time.Second
+	nodeNotReadyDeadline = observer.VerdictTTL
 	// tieBreakerTimeout is how long the tie-breaker may send no heartbeats before it counts as unreachable. It is longer
 	// than peerTimeout, because a false alarm here does more harm than moving an address unnecessarily.
 	tieBreakerTimeout = 3 * time.Second
@@ -106,38 +102,34 @@ type Member struct {
 
 // Membership is one agent's view of which agents are alive.
 type Membership struct {
-	Peers []model.Peer // sorted by name; includes the agent itself
+	model.Liveness
 	// TieBreakerReachable is false if the tie-breaker has sent no heartbeat for 3 s. Everything on its side of the network
 	// then counts as unreachable.
 	TieBreakerReachable bool
-	// SuspectsLocalFault is true if a peer has timed out while most peers' heartbeats are late. The fault is then probably
-	// in this node or its network, and not in that peer.
-	SuspectsLocalFault bool
-	// FromVerdicts is true in a cluster that uses observers. Peers then lists only the nodes that are not healthy.
+	// FromVerdicts is true if the dead nodes come from the Lease, and so need not be published.
 	FromVerdicts bool
 }
 
 func (m Membership) equal(other Membership) bool {
-	return slices.Equal(m.Peers, other.Peers) &&
+	return m.Equal(other.Liveness) &&
 		m.FromVerdicts == other.FromVerdicts &&
-		m.TieBreakerReachable == other.TieBreakerReachable &&
-		m.SuspectsLocalFault == other.SuspectsLocalFault
+		m.TieBreakerReachable == other.TieBreakerReachable
 }
 
 // Config configures a Heartbeat.
 type Config struct {
-	Self    Member
-	Key     []byte // the secret that all agents share, used to sign messages
-	Netns   netns.NS
-	Members func() []Member // returns all agents; may or may not include Self
+	Self  Member
+	Key   []byte // the secret that all agents share, used to sign messages
+	Netns netns.NS
+	// Members returns all agents of a cluster that has a fixed size. It may or may not include Self.
+	Members func() []Member
 	// TieBreaker is the tie-breaker: if the network splits into two equal halves, the half that hears it keeps announcing.
 	// It announces nothing itself. The field is zero if there is no tie-breaker, and in the tie-breaker's own Config.
 	TieBreaker Member
 	// OnChange is called after every change of the Membership, never concurrently. It is nil for an agent that only sends.
 	OnChange func(Membership)
 
-	// These fields enable observers, for the time in which Members returns nil because the cluster is too large. Set all
-	// or none.
+	// These fields replace Members in a cluster that may have any size. Set all or none.
 	Snapshot     func() *model.Snapshot
 	Verdicts     VerdictStore
 	HasSuccessor func() bool // reports whether another agent has taken over the node
@@ -151,13 +143,20 @@ type Heartbeat struct {
 
 	mu               sync.Mutex
 	now              func() time.Time
-	detector         detector
 	lastReported     Membership
+	corrections      map[netip.Addr]model.Correction
 	paused           bool
 	sessionID        uint64
 	lastSentSequence uint64                  // the sequence number of the last heartbeat, with the capability bits
 	replayGuards     map[string]*replayGuard // keyed by member name
-	observation      *observation            // nil unless the cluster uses observers
+
+	isLarge     bool
+	resizedAt   time.Time // when isLarge last changed
+	usesMesh    bool
+	detector    detector // of the mesh
+	members     []Member // of the mesh
+	membersFrom *model.Snapshot
+	observation *observation // nil unless the agent uses observers
 
 	localLinks linkDebouncer
 	sentLinks  linkReport            // the interface state that is sent
@@ -171,7 +170,9 @@ func New(cfg Config) *Heartbeat {
 		signer:           newSigner(cfg.Key),
 		now:              time.Now,
 		sessionID:        newSessionID(),
-		lastSentSequence: linkReportsBit | electionV2Bit | interfacesBit,
+		lastSentSequence: linkReportsBit | electionV2Bit | interfacesBit | rosterBit,
+		corrections:      map[netip.Addr]model.Correction{},
+		usesMesh:         cfg.Snapshot == nil,
 		replayGuards:     map[string]*replayGuard{},
 		peerLinks:        map[string]linkReport{},
 		refusedPackets: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -214,12 +215,23 @@ func (h *Heartbeat) MayHaveFailedOver() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	if h.observation != nil {
-		return false // only a verdict moves addresses, and the Membership reports it
+	if o := h.observation; o != nil && h.lastReported.FromVerdicts {
+		return o.decision.InDoubt || h.now().Sub(o.tickedAt) >= observer.Timeout
 	}
 
-	started := !h.detector.evaluatedAt.IsZero()
+	started := h.usesMesh && !h.detector.evaluatedAt.IsZero()
 	return started && (h.detector.ownState != model.PeerHealthy || h.detector.hasStalled(h.now()))
+}
+
+// Correct adds what the LAN has shown about an address to the record, for as long as the agent is in doubt.
+func (h *Heartbeat) Correct(addr netip.Addr, correction model.Correction) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	delete(h.corrections, addr)
+	if correction != 0 {
+		h.corrections[addr] = correction
+	}
 }
 
 // Run sends and receives heartbeats until ctx is canceled. It returns an error only if it cannot open or close its
@@ -287,13 +299,15 @@ func (h *Heartbeat) runRound(conn *net.UDPConn, sender packetSender) {
 		h.mu.Unlock()
 		return
 	}
-	members := h.cfg.Members()
-	var membership Membership
-	if h.needsObservers(members) {
-		membership = h.observe(conn, sender)
-	} else {
-		membership = h.computeMembership(conn, members)
+	h.followClusterSize(sender)
+	members := h.members
+	membership := h.detect(readICMPErrors(conn))
+	if !membership.InDoubt() {
+		clear(h.corrections)
 	}
+	membership.Corrections = maps.Clone(h.corrections)
+	membership.Liveness = membership.After(h.lastReported.Liveness, time.Now())
+
 	changed := !membership.equal(h.lastReported)
 	h.lastReported = membership
 	h.mu.Unlock()
@@ -311,37 +325,16 @@ func (h *Heartbeat) runRound(conn *net.UDPConn, sender packetSender) {
 			continue
 		}
 
-		// The member's last heartbeat tells its session ID, and whether it understands link reports.
 		h.mu.Lock()
-		guard := *h.replayGuardFor(member.Name)
+		sessionID := h.replayGuardFor(member.Name).sessionID
 		h.mu.Unlock()
-		h.sendHeartbeat(sender, member.Addr, guard.sessionID, supportsLinkReports(guard.lastSequence))
+		h.sendHeartbeat(sender, member.Addr, sessionID)
 	}
 }
 
-// computeMembership returns the current state, interfaces and capabilities of every peer. It first reads the ICMP
-// errors from conn, which reveal stopped agents. The caller must hold h.mu.
-func (h *Heartbeat) computeMembership(conn *net.UDPConn, members []Member) Membership {
-	if h.observation != nil {
-		h.stopObservation()
-	}
-
-	closedAddrs := readClosedPortErrors(conn)
-	for _, member := range members {
-		if slices.Contains(closedAddrs, member.Addr) {
-			h.detector.recordPortClosed(member.Name, h.now())
-		}
-	}
-
-	membership := h.detector.evaluateMembership(h.now(), members)
-	h.fillInterfaces(membership.Peers)
-	h.fillCapabilities(membership.Peers, members)
-	return membership
-}
-
-// sendHeartbeat sends one heartbeat to an agent. If includeLinks is true, it contains the state of this node's
-// interfaces. Errors are ignored, because an unreachable agent is expected to miss heartbeats.
-func (h *Heartbeat) sendHeartbeat(sender packetSender, to netip.Addr, receiverSessionID uint64, includeLinks bool) {
+// sendHeartbeat sends one heartbeat to an agent. Errors are ignored, because an unreachable agent is expected to miss
+// heartbeats.
+func (h *Heartbeat) sendHeartbeat(sender packetSender, to netip.Addr, receiverSessionID uint64) {
 	h.mu.Lock()
 	h.lastSentSequence++
 	msg := message{
@@ -350,9 +343,7 @@ func (h *Heartbeat) sendHeartbeat(sender packetSender, to netip.Addr, receiverSe
 		receiverSessionID: receiverSessionID,
 		sequenceNumber:    h.lastSentSequence,
 		senderName:        h.cfg.Self.Name,
-	}
-	if includeLinks {
-		msg.encodedLinks = h.sentLinks.encoded
+		encodedLinks:      h.sentLinks.encoded,
 	}
 	h.mu.Unlock()
 
@@ -412,26 +403,50 @@ func (h *Heartbeat) handlePacket(sender packetSender, packet []byte, from netip.
 	paused := h.paused
 	echoesSession := msg.receiverSessionID == h.sessionID
 	accepted := !paused && echoesSession && h.replayGuardFor(msg.senderName).accept(msg)
-	usesObservers := h.observation != nil || msg.isForObservers()
-	switch {
-	case accepted && usesObservers:
-		h.handleObserverMessage(sender, msg, from.Addr().Unmap())
-	case !paused && !echoesSession && usesObservers:
+	answersAsObserver := !h.usesMesh || msg.isForObservers()
+	if accepted {
+		h.handleMessage(sender, msg, from.Addr().Unmap())
+	}
+
+	// A peer that does not know this agent's session ID yet gets a message right away.
+	needsSessionID := !paused && !echoesSession
+	if needsSessionID && answersAsObserver {
 		h.sendToObserver(sender, from.Addr().Unmap(), msg.senderSessionID, observer.Message{Kind: observer.Ack})
-	case accepted:
-		h.detector.recordHeartbeat(msg.senderName, msg.state, h.now())
-		h.peerLinks[msg.senderName] = h.peerLinks[msg.senderName].decodeIfChanged(msg.encodedLinks)
 	}
 	h.mu.Unlock()
 
+	if needsSessionID && !answersAsObserver {
+		h.sendHeartbeat(sender, from.Addr().Unmap(), msg.senderSessionID)
+	}
 	if paused || accepted {
 		return ""
 	}
-	if !echoesSession && !usesObservers {
-		// The peer does not know this agent's session ID yet, so send it a heartbeat right away.
-		h.sendHeartbeat(sender, from.Addr().Unmap(), msg.senderSessionID, supportsLinkReports(msg.sequenceNumber))
-	}
 	return "stale"
+}
+
+// handleMessage passes a fresh message to the detectors. Agents notice at different times that the cluster has grown or
+// shrunk, so each kind of agent answers the other. The caller must hold h.mu.
+func (h *Heartbeat) handleMessage(sender packetSender, msg message, from netip.Addr) {
+	if h.usesMesh {
+		h.detector.recordHeartbeat(msg.senderName, msg.state, h.now())
+	}
+	if h.usesMesh && !msg.isForObservers() {
+		h.peerLinks[msg.senderName] = h.peerLinks[msg.senderName].decodeIfChanged(msg.encodedLinks)
+	}
+
+	var needsAck bool
+	switch o := h.observation; {
+	case o == nil:
+		needsAck = msg.observer.Kind == observer.Ping
+	case msg.isForObservers():
+		o.receive(msg, from)
+	default:
+		needsAck = !slices.ContainsFunc(h.members, func(m Member) bool { return m.Name == msg.senderName })
+	}
+
+	if needsAck {
+		h.sendToObserver(sender, from, msg.senderSessionID, observer.Message{Kind: observer.Ack})
+	}
 }
 
 // isMember reports whether the tie-breaker or another agent has the given name and address.
@@ -439,10 +454,11 @@ func (h *Heartbeat) isMember(name string, addr netip.Addr) bool {
 	if name == h.cfg.Self.Name {
 		return false
 	}
-	matches := func(m Member) bool { return m.Name == name && m.Addr == addr }
-	members := h.cfg.Members()
-	if h.needsObservers(members) {
-		return h.isObservedNode(name, addr)
+	if h.cfg.Snapshot != nil {
+		node := h.cfg.Snapshot().NodeByName(name)
+		return node != nil && len(node.Addrs) > 0 && node.Addrs[0] == addr
 	}
-	return matches(h.cfg.TieBreaker) || slices.ContainsFunc(members, matches)
+
+	matches := func(m Member) bool { return m.Name == name && m.Addr == addr }
+	return matches(h.cfg.TieBreaker) || slices.ContainsFunc(h.cfg.Members(), matches)
 }

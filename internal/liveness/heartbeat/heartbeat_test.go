@@ -16,6 +16,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/netns"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 // key is what the agents of a test share.
@@ -40,6 +41,12 @@ func (e *ear) state(name string) (model.PeerState, bool) {
 		return 0, false
 	}
 	return e.reported.Peers[i].State, true
+}
+
+func (e *ear) standing() model.Standing {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.reported.Standing
 }
 
 func listenTo(t *testing.T, ns netns.NS, self Member, all []Member, witness Member) *ear {
@@ -108,7 +115,7 @@ func TestAgentsHearEachOtherUntilTheCableIsPulled(t *testing.T) {
 	netnstest.Run(t, a, "ip", "link", "set", "eth0", "down")
 	ea.eventually(t, "b", model.PeerDead)
 	ea.eventually(t, "a", model.PeerHealthy)
-	eb.eventually(t, "b", model.PeerPartitioned)
+	poll.Until(t, "b is cut off", func() bool { return eb.standing() == model.CutOff })
 	netnstest.Run(t, a, "ip", "link", "set", "eth0", "up")
 	ea.eventually(t, "b", model.PeerNew)
 	ea.eventually(t, "b", model.PeerHealthy)
@@ -252,8 +259,8 @@ func TestAnAgentOutOfReachCostsOthersNoHeartbeat(t *testing.T) {
 	}
 	h := New(Config{Self: all[0], Key: key})
 	for range 3 {
-		h.sendHeartbeat(from, netip.MustParseAddr("198.51.100.1"), 0, false)
-		h.sendHeartbeat(from, all[1].Addr, 0, false)
+		h.sendHeartbeat(from, netip.MustParseAddr("198.51.100.1"), 0)
+		h.sendHeartbeat(from, all[1].Addr, 0)
 		if err := to.SetReadDeadline(time.Now().Add(wait)); err != nil {
 			t.Fatal(err)
 		}

@@ -53,6 +53,40 @@ func encodeLinks(links model.LANInterfaces) string {
 	}
 }
 
+// anyInterface replaces the name of an interface that no L2Advertisement lists. No real interface can have this name.
+const anyInterface = "of the LAN"
+
+// linksForPools reduces a node's interfaces to what matters for an election. Most nodes then have the same.
+func linksForPools(links *model.LANInterfaces, lb *model.LoadBalancing) (relevant model.LANInterfaces) {
+	if links == nil || lb == nil {
+		return nil
+	}
+
+	for _, link := range *links {
+		reduced := model.LANInterface{Name: anyInterface, Down: link.Down}
+		for _, network := range link.Networks {
+			overlaps := func(pool model.Pool) bool {
+				return slices.ContainsFunc(pool.Ranges, model.RangeFromPrefix(network).Overlaps)
+			}
+			if slices.ContainsFunc(lb.Pools, overlaps) {
+				reduced.Networks = append(reduced.Networks, network)
+			}
+		}
+
+		listsLink := func(ad model.L2Advertisement) bool { return slices.Contains(ad.Interfaces, link.Name) }
+		for _, pool := range lb.Pools {
+			if slices.ContainsFunc(pool.L2Advertisements, listsLink) {
+				reduced.Name = link.Name
+			}
+		}
+
+		if reduced.Name != anyInterface || len(reduced.Networks) > 0 {
+			relevant = append(relevant, reduced)
+		}
+	}
+	return relevant
+}
+
 // decodeIfChanged returns the linkReport for encoded. If that is the same as r's, it returns r itself, because a new
 // links pointer would count as a change and trigger a new snapshot.
 func (r linkReport) decodeIfChanged(encoded string) linkReport {
@@ -128,8 +162,7 @@ func (h *Heartbeat) SetLinks(links model.LANInterfaces) {
 	h.localLinks.setLinks(links, h.now())
 }
 
-// fillInterfaces sets the Interfaces of every live peer from its last report. It also updates h.sentLinks, this agent's
-// own report. The caller must hold h.mu.
+// fillInterfaces sets the Interfaces of every live peer from its last report. The caller must hold h.mu.
 func (h *Heartbeat) fillInterfaces(peers []model.Peer) {
 	var selfIndex int
 	var hearsOthers bool
@@ -145,7 +178,6 @@ func (h *Heartbeat) fillInterfaces(peers []model.Peer) {
 
 	// Go by this node's interfaces only if other agents learn them too. Otherwise this node would give up addresses that
 	// no other node takes over.
-	h.sentLinks = h.localLinks.currentReport(h.now())
 	if hearsOthers {
 		peers[selfIndex].Interfaces = h.sentLinks.links
 	}

@@ -34,27 +34,25 @@ const (
 	heardFlag    = 1 << 0
 	listedFlag   = 1 << 1
 	replacedFlag = 1 << 2
+	dsrFlag      = 1 << 3
 	voteLen      = 8 + 1
 
 	versionOffset = len(magic)
 	stateOffset   = versionOffset + 1
 	headerLen     = len(magic) + 2 + 3*8
 	maxNameLen    = 253 // the longest valid Node name
-	maxMessageLen = headerLen + maxNameLen + 1 + maxLinkReportLen + sha256.Size
+	maxMessageLen = headerLen + maxNameLen + 3 + maxLinkReportLen + sha256.Size
 )
 
-// The top bits of the sequence number advertise the sender's capabilities. Older agents count from 0, and so never set
-// them.
+// The top bits of the sequence number advertise the sender's capabilities; see the package documentation.
 const (
-	linkReportsBit  = 1 << 63 // the sender understands versionWithLinks
-	dsrBit          = 1 << 62 // other nodes may forward packets to the sender by DSR
-	electionV2Bit   = 1 << 61 // the sender supports the newer election rules of package announce
-	seenAllPeersBit = 1 << 60 // the sender has seen electionV2Bit from all agents
-	interfacesBit   = 1 << 59 // see model.Peer.ComparesInterfaces
+	linkReportsBit  = 1 << 63
+	dsrBit          = 1 << 62
+	electionV2Bit   = 1 << 61
+	seenAllPeersBit = 1 << 60
+	interfacesBit   = 1 << 59
+	rosterBit       = 1 << 58
 )
-
-// supportsLinkReports reports whether a heartbeat's sequence number says that its sender understands link reports.
-func supportsLinkReports(number uint64) bool { return number&linkReportsBit != 0 }
 
 // marshalSigned encodes the message and appends its signature.
 func (m message) marshalSigned(s *signer) []byte {
@@ -91,8 +89,12 @@ func appendObserverMessage(b []byte, m observer.Message) []byte {
 	if m.Replaced {
 		flags |= replacedFlag
 	}
+	if m.Profile.SupportsDSR {
+		flags |= dsrFlag
+	}
 
 	b = append(b, byte(m.Kind), flags)
+	b = append(b, m.Profile.Interfaces...)
 	for _, vote := range m.Votes {
 		b = binary.BigEndian.AppendUint64(b, uint64(vote.Node))
 		b = append(b, byte(vote.Finding))
@@ -111,6 +113,11 @@ func parseObserverMessage(b []byte) (m observer.Message, ok bool) {
 		Listed:   b[1]&listedFlag != 0,
 		Replaced: b[1]&replacedFlag != 0,
 	}
+	if m.Kind == observer.Hello {
+		m.Profile = observer.Profile{SupportsDSR: b[1]&dsrFlag != 0, Interfaces: string(b[2:])}
+		return m, true
+	}
+
 	for b = b[2:]; len(b) >= voteLen; b = b[voteLen:] {
 		node := observer.ID(binary.BigEndian.Uint64(b))
 		m.Votes = append(m.Votes, observer.Vote{Node: node, Finding: observer.Finding(b[voteLen-1])})

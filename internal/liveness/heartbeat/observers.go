@@ -3,25 +3,26 @@ package heartbeat
 import (
 	"net"
 	"net/netip"
-	"slices"
-	"strings"
 	"time"
 
 	"minato/internal/liveness/observer"
 	"minato/internal/model"
 )
 
-// VerdictStore connects an agent to the verdicts in the API. Its methods must not block.
+// leaseSyncTimeout is how long a new agent waits for the Lease before it plans without it.
+const leaseSyncTimeout = 3 * time.Second
+
+// VerdictStore connects an agent to the verdicts and the Roster in the API. Its methods must not block.
 type VerdictStore interface {
-	// Read returns what is known from the API. The first call starts the watch.
-	Read() observer.Input
+	// Read returns the Listing and the Roster. The first call starts the watch.
+	Read() (in observer.Input, isSynced bool)
 	// Submit carries out a decision in the background. It replaces the previous one.
 	Submit(observer.Decision)
-	// Clear removes all verdicts in the background, if Read has ever been called.
+	// Clear removes all verdicts and the Roster in the background, if Read has ever been called.
 	Clear()
 }
 
-// observation is the state of the heartbeats in a cluster of more than model.MaxSmallClusterNodes. Heartbeat.mu guards it.
+// observation is the state of package observer in one agent. Heartbeat.mu guards it.
 type observation struct {
 	ring      observer.Ring
 	agent     *observer.Agent
@@ -30,66 +31,104 @@ type observation struct {
 	decision  observer.Decision // of the last round
 	// current is the sender of the message that is being handled. It may not be on this agent's ring yet.
 	current observer.Member
+	// peersByProfile keeps the pointers in the record the same, because a new one counts as a change.
+	peersByProfile map[observer.Profile]*model.Peer
 }
 
-// UsesObservers reports whether this agent exchanges heartbeats only with a few others, because the cluster is large.
-func (h *Heartbeat) UsesObservers() bool { return h.needsObservers(h.cfg.Members()) }
-
-// VerdictHold returns why the cluster gets no verdicts now, and the nodes that cause it. Only a recorder knows that;
-// the other agents return "".
-func (h *Heartbeat) VerdictHold() (reason string, nodes []string) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-
-	if h.observation == nil || !h.observation.decision.Hold.IsClusterWide() {
-		return "", nil
-	}
-	return string(h.observation.decision.Hold), h.observation.decision.Unconfirmed
-}
-
-// needsObservers reports whether the cluster is too large for heartbeats between all members.
-func (h *Heartbeat) needsObservers(members []Member) bool {
-	return h.cfg.Snapshot != nil && len(members) == 0 && h.cfg.Snapshot().NodeCount() > model.MaxSmallClusterNodes
-}
-
-// observe runs a round of package observer if one is due, and returns the published verdicts as a Membership. The
-// caller must hold h.mu.
-func (h *Heartbeat) observe(conn *net.UDPConn, sender packetSender) Membership {
+// observe runs a round of package observer if one is due, and returns its record. failed lists the peers that a
+// lingering mesh has lost. The caller must hold h.mu.
+func (h *Heartbeat) observe(icmpErrors []icmpError, failed []model.Peer) Membership {
 	now := h.now()
-	if h.observation == nil {
-		h.startObservation(sender, now)
+	o := h.observation
+	for _, e := range icmpErrors {
+		if e.kind == portClosed {
+			o.agent.RecordClosedPort(e.addr)
+		}
 	}
 
-	o := h.observation
-	in := h.cfg.Verdicts.Read()
+	in, isSynced := h.cfg.Verdicts.Read()
+	if !isSynced && now.Sub(o.startedAt) < leaseSyncTimeout {
+		return Membership{TieBreakerReachable: true}
+	}
+
 	if now.Sub(o.tickedAt) >= observer.Interval-heartbeatInterval/2 {
-		o.tickedAt = now
-		o.ring.Update(h.cfg.Snapshot())
-		for _, addr := range readClosedPortErrors(conn) {
-			o.agent.RecordClosedPort(addr)
+		snapshot := h.cfg.Snapshot()
+		in.Profile = observer.Profile{
+			SupportsDSR: h.lastSentSequence&dsrBit != 0,
+			Interfaces:  encodeLinks(linksForPools(h.sentLinks.links, snapshot.LoadBalancing)),
+		}
+		in.KnownDead = map[observer.ID]bool{}
+		for _, peer := range failed {
+			in.KnownDead[observer.IDOf(peer.NodeName)] = peer.State == model.PeerDead
 		}
 
+		o.tickedAt = now
+		o.ring.Update(snapshot)
 		o.decision = o.agent.Tick(now.Sub(o.startedAt), in)
 		h.cfg.Verdicts.Submit(o.decision)
 	}
 
-	// Healthy nodes are left out, even this one, so that all agents plan with the same peers.
-	membership := Membership{FromVerdicts: true, TieBreakerReachable: true}
-	for _, entry := range in.Listing {
-		if entry.InForce && entry.Node != h.cfg.Self.Name {
-			membership.Peers = append(membership.Peers, model.Peer{NodeName: entry.Node, State: model.PeerDead})
-		}
-	}
-	if o.decision.Self != model.PeerHealthy {
-		membership.Peers = append(membership.Peers, model.Peer{NodeName: h.cfg.Self.Name, State: o.decision.Self})
+	record := o.buildRecord(h.cfg.Self.Name, in.Listing, failed)
+	return Membership{Liveness: record, FromVerdicts: true, TieBreakerReachable: true}
+}
+
+// buildRecord lists the exceptions of the Roster and the failed nodes. A node never takes itself for dead.
+func (o *observation) buildRecord(self string, listing observer.Listing, failed []model.Peer) model.Liveness {
+	record := model.Liveness{Self: self}
+	if o.decision.InDoubt {
+		record.Standing = model.CutOff
 	}
 
-	slices.SortFunc(membership.Peers, func(a, b model.Peer) int { return strings.Compare(a.NodeName, b.NodeName) })
-	return membership
+	states := map[string]model.PeerState{}
+	roster := o.decision.Roster
+	if roster != nil {
+		record.Unlisted = o.peerWith(roster.Default)
+		for node := range roster.Exceptions {
+			states[node] = model.PeerHealthy
+		}
+	}
+
+	for _, entry := range listing {
+		switch {
+		case !entry.InForce || entry.Node == self:
+		case entry.Expired:
+			states[entry.Node] = model.PeerStopped // Kubernetes would have marked a dead node NotReady by now
+		default:
+			states[entry.Node] = model.PeerDead
+		}
+	}
+	for _, peer := range failed {
+		states[peer.NodeName] = peer.State
+	}
+
+	for node, state := range states {
+		var peer model.Peer
+		if roster != nil {
+			peer = *o.peerWith(roster.Profile(node))
+		}
+		peer.NodeName = node
+		peer.State = state
+		peer.Unheard = state == model.PeerHealthy
+		record.Peers = append(record.Peers, peer)
+	}
+	return record
+}
+
+// peerWith returns a nameless Peer with a Profile.
+func (o *observation) peerWith(profile observer.Profile) *model.Peer {
+	if o.peersByProfile[profile] == nil {
+		o.peersByProfile[profile] = &model.Peer{
+			Interfaces:         linkReport{}.decodeIfChanged(profile.Interfaces).links,
+			SupportsDSR:        profile.SupportsDSR,
+			SeenAllPeers:       true,
+			ComparesInterfaces: true,
+		}
+	}
+	return o.peersByProfile[profile]
 }
 
 func (h *Heartbeat) startObservation(sender packetSender, now time.Time) {
-	o := &observation{startedAt: now}
+	o := &observation{startedAt: now, peersByProfile: map[observer.Profile]*model.Peer{}}
 	send := func(to observer.ID, m observer.Message) {
 		member, known := o.current, true
 		if to != member.ID {
@@ -100,15 +139,8 @@ func (h *Heartbeat) startObservation(sender packetSender, now time.Time) {
 		}
 	}
 
-	o.agent = observer.NewAgent(observer.IDOf(h.cfg.Self.Name), &o.ring, send, 0)
+	o.agent = observer.NewAgent(h.cfg.Self.Name, &o.ring, send, 0)
 	h.observation = o
-}
-
-// stopObservation returns to heartbeats between all agents. The caller must hold h.mu.
-func (h *Heartbeat) stopObservation() {
-	h.observation = nil
-	h.detector = newDetector(h.cfg.Self.Name, h.cfg.TieBreaker.Name, h.now())
-	h.cfg.Verdicts.Clear()
 }
 
 // sayGoodbye tells the observers that this agent exits, and stops answering them.
@@ -127,35 +159,22 @@ func (h *Heartbeat) sayGoodbye() {
 	h.paused = true
 }
 
-// isObservedNode reports whether another Node has the given name and address.
-func (h *Heartbeat) isObservedNode(name string, addr netip.Addr) bool {
-	node := h.cfg.Snapshot().NodeByName(name)
-	return node != nil && len(node.Addrs) > 0 && node.Addrs[0] == addr
-}
+// receive passes a fresh message to the agent.
+func (o *observation) receive(msg message, from netip.Addr) {
+	m := msg.observer
+	m.Sender = msg.senderName
+	m.IgnoresRoster = msg.sequenceNumber&rosterBit == 0
 
-// handleObserverMessage handles a fresh message if its sender or this agent uses observers. Agents notice at different
-// times that the cluster has grown or shrunk, so each kind of agent answers the other. The caller must hold h.mu.
-func (h *Heartbeat) handleObserverMessage(sender packetSender, msg message, from netip.Addr) {
-	o := h.observation
-	if o != nil && msg.isForObservers() {
-		o.current = observer.Member{ID: observer.IDOf(msg.senderName), Name: msg.senderName, Addr: from}
-		o.agent.Receive(o.current.ID, msg.observer)
-		o.current = observer.Member{}
-		return
-	}
-
-	if o == nil {
-		h.detector.recordHeartbeat(msg.senderName, model.PeerHealthy, h.now())
-	}
-	if o != nil || msg.observer.Kind == observer.Ping {
-		h.sendToObserver(sender, from, msg.senderSessionID, observer.Message{Kind: observer.Ack})
-	}
+	o.current = observer.Member{ID: observer.IDOf(msg.senderName), Name: msg.senderName, Addr: from}
+	o.agent.Receive(o.current.ID, m)
+	o.current = observer.Member{}
 }
 
 // sendToObserver sends a message of package observer. The caller must hold h.mu, so the socket must not block.
 func (h *Heartbeat) sendToObserver(sender packetSender, to netip.Addr, receiverSessionID uint64, m observer.Message) {
 	h.lastSentSequence++
 	msg := message{
+		state:             h.detector.ownState,
 		senderSessionID:   h.sessionID,
 		receiverSessionID: receiverSessionID,
 		sequenceNumber:    h.lastSentSequence,

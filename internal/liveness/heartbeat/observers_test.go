@@ -27,7 +27,8 @@ func TestMessagesForObserversAreParsed(t *testing.T) {
 		{observer.Message{Kind: observer.Goodbye, Replaced: true}, true},
 		{observer.Message{Kind: observer.Report, Votes: []observer.Vote{vote, vote}}, true},
 		{observer.Message{Kind: observer.Report, Votes: make([]observer.Vote, observer.MaxSubjects+1)}, false},
-		{observer.Message{Kind: observer.Goodbye + 1}, false},
+		{observer.Message{Kind: observer.Hello, Profile: observer.Profile{SupportsDSR: true, Interfaces: "[]"}}, true},
+		{observer.Message{Kind: observer.Hello + 1}, false},
 	} {
 		want := message{senderSessionID: 1, sequenceNumber: 2, senderName: "a", observer: tt.m}
 		got, ok := parseMessage(want.marshalSigned(newSigner(key)))
@@ -41,9 +42,10 @@ func TestMessagesForObserversAreParsed(t *testing.T) {
 type memoryLease struct {
 	mu       sync.Mutex
 	verdicts []observer.Verdict
+	roster   *observer.Roster
 }
 
-func (l *memoryLease) Read() observer.Input {
+func (l *memoryLease) Read() (in observer.Input, isSynced bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -51,7 +53,7 @@ func (l *memoryLease) Read() observer.Input {
 	for _, v := range l.verdicts {
 		listing[observer.IDOf(v.Node)] = observer.Entry{Node: v.Node, InForce: v.HasQuorum()}
 	}
-	return observer.Input{Listing: listing}
+	return observer.Input{Listing: listing, Roster: l.roster}, true
 }
 
 func (l *memoryLease) Submit(d observer.Decision) {
@@ -60,6 +62,9 @@ func (l *memoryLease) Submit(d observer.Decision) {
 
 	isRemoved := func(v observer.Verdict) bool { return slices.Contains(d.Remove, observer.IDOf(v.Node)) }
 	l.verdicts = append(slices.DeleteFunc(l.verdicts, isRemoved), d.Add...)
+	if d.RosterUpdate.From == l.roster {
+		l.roster = d.RosterUpdate.To
+	}
 }
 
 func (l *memoryLease) Clear() {}
@@ -74,7 +79,7 @@ func largeCluster(members ...Member) Config {
 			e.SetNode(&model.Node{Name: fmt.Sprint("absent", i)})
 		}
 	})
-	return Config{Key: key, Members: func() []Member { return nil }, HasSuccessor: func() bool { return true },
+	return Config{Key: key, HasSuccessor: func() bool { return true },
 		Snapshot: func() *model.Snapshot { return snapshot }, Verdicts: &memoryLease{}}
 }
 
@@ -120,14 +125,14 @@ func TestObserversTellAPulledCableFromAHandover(t *testing.T) {
 
 	agents["b"].stop()
 	poll.Until(t, "a recorder misses b's successor", func() bool {
-		_, nodesOfA := agents["a"].VerdictHold()
-		_, nodesOfA0 := agents["a0"].VerdictHold() // five of the six agents are recorders
-		return slices.Contains(nodesOfA, "b") || slices.Contains(nodesOfA0, "b")
+		// Five of the six agents are recorders.
+		return slices.Contains(agents["a"].Status().Unreachable, "b") ||
+			slices.Contains(agents["a0"].Status().Unreachable, "b")
 	})
 }
 
 func (e *ear) holdsBackNoVerdicts() bool {
 	e.Heartbeat.mu.Lock()
 	defer e.Heartbeat.mu.Unlock()
-	return e.observation != nil && e.observation.decision.Hold == ""
+	return e.observation != nil && e.observation.decision.Roster != nil && e.observation.decision.Hold == ""
 }

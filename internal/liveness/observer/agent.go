@@ -7,6 +7,8 @@
 // An observer only votes. A recorder turns the votes of most of a node's observers into a verdict, and nobody acts
 // before that verdict is in the Lease. The accused node removes its verdict if most of its observers hear it.
 //
+// The recorders also keep the Roster, which tells all agents what the others can do.
+//
 // docs/reference/heartbeats.md lists the rules and times. The ring and the messages are a protocol between releases.
 package observer
 
@@ -14,20 +16,20 @@ import (
 	"net/netip"
 	"slices"
 	"time"
-
-	"minato/internal/model"
 )
 
 const (
 	// Interval is the time between two calls of Agent.Tick.
 	Interval = 200 * time.Millisecond
-	// VerdictTTL is how long a verdict is in force. By then, Kubernetes has marked a dead node NotReady.
+	// VerdictTTL is how long a verdict keeps connections from a node's pods. By then, Kubernetes has marked a dead node
+	// NotReady.
 	VerdictTTL = 90 * time.Second
 
 	// maxMissedPings is the number of unanswered pings in a row that make a node silent. Counting pings, and not time,
 	// keeps an observer from holding its own stall against others.
 	maxMissedPings = 4
-	timeout        = maxMissedPings * Interval
+	// Timeout is how long a node is silent before its observers vote.
+	Timeout = maxMissedPings * Interval
 
 	// confirmTimeout is how long an agent that the API reports as ready may take to send its first answer.
 	confirmTimeout = 5 * time.Second
@@ -37,13 +39,14 @@ const (
 	// recoveryDelay, so that a recorder can lift the verdicts of a whole rack in one write.
 	refuteDelay = 5 * time.Second
 
+	// verdictDeadline is when a silent node should long have a verdict. An agent is in doubt if maxLostNeighbours have
+	// none by then; a single one may be behind a broken link.
+	verdictDeadline   = 10 * time.Second
+	maxLostNeighbours = 2
+
 	// Changed votes are sent in every round of reportBurst, because packets get lost, and then once per reportInterval.
 	reportBurst    = time.Second
 	reportInterval = 2 * time.Second
-
-	// isolationWindow is how long after its last contact an agent may conclude that it is cut off. An API outage long
-	// after a firewall has blocked all heartbeats must not make every node withdraw its addresses.
-	isolationWindow = 10 * time.Second
 )
 
 // Kind is the type of a Message.
@@ -55,6 +58,7 @@ const (
 	Ack                     // the sender is alive
 	Report                  // all votes of an observer; it replaces the previous Report
 	Goodbye                 // the sender exits, and its node keeps running
+	Hello                   // the sender tells a recorder its Profile
 )
 
 // Message is what agents send to each other.
@@ -64,7 +68,12 @@ type Message struct {
 	Listed bool   // in a Ping: the observer has read a verdict on the node
 	Votes  []Vote // in a Report
 
-	Replaced bool // in a Goodbye: another agent has taken over the node
+	Replaced bool    // in a Goodbye: another agent has taken over the node
+	Profile  Profile // in a Hello
+
+	// The receiver takes these from the message's envelope.
+	Sender        string
+	IgnoresRoster bool // the sender is an agent of release 0.7
 }
 
 // Vote is an observer's finding about one node. There is no vote about a node that needs no attention.
@@ -80,7 +89,8 @@ type Finding uint8
 const (
 	Silent      Finding = iota + 1 // the node has stopped answering
 	Recovered                      // the node has a verdict, but answers
-	Unconfirmed                    // the node's agent may be of a release that does not know these rules
+	Unconfirmed                    // only observers of 0.7 find this; their recorders then remove all verdicts
+	Unreachable                    // the node's agent is ready, but has never answered, so it may not learn of a verdict
 )
 
 // Listing holds the verdicts in the Lease, by node.
@@ -89,13 +99,17 @@ type Listing map[ID]Entry
 // Entry is a verdict as one reader sees it.
 type Entry struct {
 	Node    string
-	InForce bool // false if the verdict has expired or lacks a quorum
+	InForce bool // false if the verdict lacks a quorum
+	Expired bool // the reader has known the verdict for VerdictTTL
 }
 
-// Input is what an agent knows from the API.
+// Input is what an agent knows besides the messages that it receives.
 type Input struct {
-	Listing        Listing
-	APIUnreachable bool // the last probe has failed; see Decision.ProbeAPI
+	Listing Listing
+	Roster  *Roster // nil if the Lease has none
+	Profile Profile // of this agent
+	// KnownDead lists the nodes that had stopped sending heartbeats before the cluster grew large.
+	KnownDead map[ID]bool
 }
 
 // Decision is the result of one round.
@@ -103,12 +117,15 @@ type Decision struct {
 	Add         []Verdict // to be written to the Lease
 	Remove      []ID      // to be removed from the Lease
 	Hold        Hold      // why this agent, as a recorder, adds no verdicts
-	Unconfirmed []string  // the nodes that cause HoldUnconfirmed
+	Unreachable []string  // the nodes that cannot get a verdict; only a recorder knows them
 
-	// Self is PeerDead if there is a verdict on this node, and PeerPartitioned if the node reaches neither another agent
-	// nor the API. In both cases, it must withdraw its addresses.
-	Self     model.PeerState
-	ProbeAPI bool // no agent is heard, so the caller should find out whether the API answers
+	// Roster is the one by which this agent goes; nil if there is none, or not all agents use it.
+	Roster *Roster
+	// RosterUpdate is to be written to the Lease. It is zero if nothing changes.
+	RosterUpdate RosterUpdate
+
+	// InDoubt is true if there is a verdict on this node, or may be one that it cannot read.
+	InDoubt bool
 }
 
 // Sender sends a message to an agent. It must not call the sending Agent.
@@ -117,20 +134,20 @@ type Sender func(to ID, m Message)
 // Agent is one agent in its three roles: as an observed node, as an observer, and perhaps as a recorder. It is not safe
 // for concurrent use. All times are durations since an arbitrary moment.
 type Agent struct {
+	name         string
 	self         ID
 	ring         *Ring
 	ringRevision int
 	send         Sender
 	now          time.Duration // the time of the last Tick
 
-	observers  []observerState
-	hasContact bool          // another agent has been heard since this one joined the ring
-	contactAt  time.Duration // when another agent was last heard
-	unheardAt  time.Duration // when most observers last failed to confirm that they hear this node
-	isolated   bool
+	observers []observerState
+	wasHeard  bool          // most observers have heard this node since it joined the ring
+	trustedAt time.Duration // when most observers last heard this node, and knew no verdict on it
+	unheardAt time.Duration // when most observers last failed to confirm that they hear this node
+	contactAt time.Duration // when another agent was last heard
 
-	trustObserversAt  time.Duration // see hasVerdict
-	trustOwnCopyUntil time.Duration // see hasVerdict
+	greeter greeter
 
 	subjects       []subject
 	recorders      []ID
@@ -149,14 +166,24 @@ type observerState struct {
 }
 
 // NewAgent returns the Agent of a node. The caller keeps ring up to date.
-func NewAgent(self ID, ring *Ring, send Sender, now time.Duration) *Agent {
-	return &Agent{self: self, ring: ring, send: send, now: now, unheardAt: now}
+func NewAgent(node string, ring *Ring, send Sender, now time.Duration) *Agent {
+	return &Agent{
+		name:      node,
+		self:      IDOf(node),
+		ring:      ring,
+		send:      send,
+		now:       now,
+		unheardAt: now,
+		greeter:   greeter{startedAt: now},
+	}
 }
 
 // Receive handles an authenticated message.
 func (a *Agent) Receive(from ID, m Message) {
-	a.hasContact = true
 	a.contactAt = a.now
+	if _, onRing := a.ring.Lookup(from); onRing && m.IgnoresRoster {
+		a.greeter.ignoreRosterUntil = a.now + reportTTL
+	}
 
 	switch m.Kind {
 	case Ping:
@@ -177,6 +204,10 @@ func (a *Agent) Receive(from ID, m Message) {
 		if a.recorder != nil {
 			a.recorder.reports[from] = report{votes: m.Votes, receivedAt: a.now}
 		}
+	case Hello:
+		if a.recorder != nil {
+			a.recorder.keeper.hellos[m.Sender] = hello{profile: m.Profile, receivedAt: a.now}
+		}
 	}
 }
 
@@ -190,7 +221,7 @@ func (a *Agent) RecordClosedPort(addr netip.Addr) {
 }
 
 // recordExit records that a node is up, but its agent has exited. The node's silence then leads to no verdict, because
-// the next agent may be of an earlier release, which never answers.
+// its pods still run, and the next agent may send no heartbeats.
 func (a *Agent) recordExit(node ID, hasSuccessor bool) {
 	s := a.findSubject(node)
 	if s == nil || s.state == exited || s.state == replaced {
@@ -212,18 +243,18 @@ func (a *Agent) Leave(hasSuccessor bool) {
 
 // Tick runs one round: it votes, pings, and returns what the caller must do.
 func (a *Agent) Tick(now time.Duration, in Input) Decision {
-	heardLastRound := a.hasContact && a.contactAt == a.now
-	stalled := now-a.now >= timeout
+	heardLastRound := a.contactAt == a.now
+	stalled := now-a.now >= Timeout
 	a.now = now
-	if stalled {
-		a.forgetTimeBeforeStall()
+	if stalled && a.recorder != nil {
+		a.recorder = newRecorder(a.recorder.rank, now) // its votes are outdated
 	}
 	if a.ringRevision != a.ring.revision {
 		a.followRing()
 	}
 
 	wellConnected := a.hearsMostNeighbours()
-	a.vote(in.Listing, wellConnected)
+	a.vote(in, wellConnected)
 	for i := range a.subjects {
 		s := &a.subjects[i]
 		ping := Message{Kind: Ping, Heard: s.isAnswering(), Listed: in.Listing[s.id].InForce}
@@ -239,17 +270,8 @@ func (a *Agent) Tick(now time.Duration, in Input) Decision {
 		d = a.recorder.decide(now, a.ring, in.Listing, wellConnected)
 	}
 	a.judgeSelf(&d, in)
+	a.updateRoster(&d, in, wellConnected)
 	return d
-}
-
-// forgetTimeBeforeStall keeps a stall of this process from looking like a network failure, and drops outdated votes.
-func (a *Agent) forgetTimeBeforeStall() {
-	if !a.isolated {
-		a.contactAt = a.now
-	}
-	if a.recorder != nil {
-		a.recorder = newRecorder(a.recorder.rank, a.now)
-	}
 }
 
 // followRing takes this agent's roles from the ring. It keeps what it knows about the neighbours that remain.
@@ -277,8 +299,8 @@ func (a *Agent) followRing() {
 	a.observers = observers
 
 	// Nobody pings a node that is not on the ring, so silence then says nothing about its network.
-	if _, onRing := a.ring.Lookup(a.self); !onRing {
-		a.hasContact = false
+	if _, onRing := a.ring.Lookup(a.self); !onRing || len(observers) < Quorum {
+		a.wasHeard = false
 	}
 
 	a.recorders = a.ring.recorders()
@@ -294,10 +316,10 @@ func (a *Agent) followRing() {
 }
 
 // ackMissingPings answers the observers whose pings do not arrive, although other packets do. During a handover, two
-// agents share the port, and the other one may be of an earlier release that drops its share of the pings.
+// agents share the port, and the other one gets a share of the pings.
 func (a *Agent) ackMissingPings() {
 	for _, o := range a.observers {
-		if o.pinged && a.now-o.pingedAt > timeout/2 {
+		if o.pinged && a.now-o.pingedAt > Timeout/2 {
 			a.send(o.id, Message{Kind: Ack})
 		}
 	}
@@ -327,12 +349,17 @@ func (a *Agent) hearsMostNeighbours() bool {
 	return heard > 0 && 2*heard >= known
 }
 
-func (a *Agent) isPinging(o observerState) bool { return o.pinged && a.now-o.pingedAt <= timeout }
+func (a *Agent) isPinging(o observerState) bool { return o.pinged && a.now-o.pingedAt <= Timeout }
 
-// judgeSelf adds to d whether this node must withdraw its addresses, and whether it refutes its verdict.
+// judgeSelf adds to d whether this node is in doubt, and whether it refutes its verdict. The observers' word counts
+// beside this agent's copy of the Lease, so it does not matter whether the API is reachable.
 func (a *Agent) judgeSelf(d *Decision, in Input) {
 	if !a.mostObservers(func(o observerState) bool { return o.heard }) {
 		a.unheardAt = a.now
+	}
+	if a.mostObservers(func(o observerState) bool { return o.heard && !o.listed }) {
+		a.wasHeard = true
+		a.trustedAt = a.now
 	}
 
 	listed := in.Listing[a.self].InForce
@@ -340,37 +367,25 @@ func (a *Agent) judgeSelf(d *Decision, in Input) {
 		d.Remove = append(d.Remove, a.self)
 	}
 
-	silence := a.now - a.contactAt
-	d.ProbeAPI = a.hasContact && silence > timeout && (a.isolated || silence <= isolationWindow)
-	a.isolated = d.ProbeAPI && in.APIUnreachable
-
-	hasVerdict := a.hasVerdict(listed)
-	switch {
-	case a.isolated:
-		d.Self = model.PeerPartitioned
-	case hasVerdict:
-		d.Self = model.PeerDead
-	}
+	isAccused := listed || a.mostObservers(func(o observerState) bool { return o.listed })
+	isUnheard := a.wasHeard && a.now-a.trustedAt > Interval
+	d.InDoubt = isAccused || isUnheard || a.countLostNeighbours(in.Listing) >= maxLostNeighbours
 }
 
-// hasVerdict reports whether the other agents act on a verdict on this node. listed is what this agent's own copy of
-// the Lease says. That copy is outdated if the watch has failed, so the observers' copies count too.
-func (a *Agent) hasVerdict(listed bool) bool {
-	seemsLifted := a.mostObservers(func(o observerState) bool { return o.heard && !o.listed })
-	if !listed || !seemsLifted {
-		a.trustOwnCopyUntil = a.now + timeout // the observers may read a new verdict a little later
+// countLostNeighbours counts the subjects and observers that have long been silent, although the API has not said so.
+// They show that this node is cut off together with most of its observers.
+func (a *Agent) countLostNeighbours(listing Listing) (count int) {
+	for _, s := range a.subjects {
+		if s.state == confirmed && s.missedPings >= int(verdictDeadline/Interval) && !listing[s.id].InForce {
+			count++
+		}
 	}
-	if listed {
-		a.trustObserversAt = a.now + VerdictTTL
-		return a.now < a.trustOwnCopyUntil
+	for _, o := range a.observers {
+		if o.pinged && a.now-o.pingedAt >= verdictDeadline && !listing[o.id].InForce {
+			count++
+		}
 	}
-
-	// If this agent has seen its verdict come and go, then the outdated copies are those of the observers,
-	// until they have seen it go too.
-	if a.mostObservers(func(o observerState) bool { return !o.listed }) {
-		a.trustObserversAt = 0
-	}
-	return a.now >= a.trustObserversAt && a.mostObservers(func(o observerState) bool { return o.listed })
+	return count
 }
 
 // mostObservers reports whether a quorum of this node's observers has just sent a Ping that matches.

@@ -25,11 +25,13 @@ func TestAVerdictNeedsMostObservers(t *testing.T) {
 		s.run(20 * time.Second)
 		if cut < 3 {
 			s.wantListed()
+			s.wantInDoubt()
 			continue
 		}
 		s.wantListed(n)
-		if s.writes != 1 || n.last.Self != model.PeerDead {
-			t.Errorf("%d cut links: %d writes, and the node's own state is %d", cut, s.writes, n.last.Self)
+		s.wantInDoubt(n)
+		if s.writes != 1 {
+			t.Errorf("%d cut links: %d writes", cut, s.writes)
 		}
 	}
 }
@@ -95,14 +97,14 @@ func TestARecorderThatHearsFewNeighboursAddsNoVerdict(t *testing.T) {
 	}
 }
 
-func TestANewRecorderWaitsForReportsOfEarlierReleases(t *testing.T) {
+func TestANewRecorderWaitsForAllVotes(t *testing.T) {
 	s, n := newQuietCluster(t)
 	for _, id := range s.ring.recorders() {
 		s.restart(s.byID[id])
 	}
 
 	n.dead = true
-	s.run(confirmTimeout + reportInterval)
+	s.run(reportInterval)
 	s.wantListed()
 	s.run(2 * time.Second)
 	s.wantListed(n)
@@ -143,44 +145,48 @@ func TestAHealthyNodeRefutesItsVerdictAtOnce(t *testing.T) {
 	}
 }
 
-func TestWhenANodeWithdrawsItsAddresses(t *testing.T) {
+func TestWhenANodeIsInDoubt(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault func(*simulation, *simNode)
-		want  model.PeerState
+		want  bool
 	}{
-		"the API is down": {func(s *simulation, _ *simNode) { s.apiDown = true }, model.PeerHealthy},
-		"it hears nobody": {func(_ *simulation, n *simNode) { n.side = 1 }, model.PeerDead},
-		"it reaches nothing": {func(_ *simulation, n *simNode) {
-			n.side, n.lacksAPI = 1, true
-		}, model.PeerPartitioned},
-		"only its observers read the Lease": {func(_ *simulation, n *simNode) {
-			n.mute, n.lacksAPI = true, true
-		}, model.PeerDead},
-		"no verdict can be written": {func(s *simulation, n *simNode) {
-			n.mute, s.apiDown = true, true
-		}, model.PeerHealthy},
-		"it stalls without the API": {func(s *simulation, n *simNode) {
+		"the API is down":                   {func(s *simulation, _ *simNode) { s.apiDown = true }, false},
+		"it hears nobody":                   {func(_ *simulation, n *simNode) { n.side = 1 }, true},
+		"it reaches nothing":                {func(_ *simulation, n *simNode) { n.side, n.lacksAPI = 1, true }, true},
+		"only its observers read the Lease": {func(_ *simulation, n *simNode) { n.mute, n.lacksAPI = true, true }, true},
+		"no verdict can be written":         {func(s *simulation, n *simNode) { n.mute, s.apiDown = true, true }, true},
+		"it has stalled without the API": {func(s *simulation, n *simNode) {
 			n.pausedUntil, s.apiDown = s.now+29*time.Second, true
-		}, model.PeerHealthy},
-		"the API fails long after a firewall has blocked all heartbeats": {func(s *simulation, _ *simNode) {
-			for _, n := range s.nodes {
-				n.deaf = true
-			}
-			s.run(isolationWindow + time.Second)
-			s.apiDown = true
-		}, model.PeerHealthy},
+		}, false},
 	} {
 		s, n := newQuietCluster(t)
-		s.mayAccuse = func(accused *simNode) bool { return accused == n && c.want != model.PeerHealthy }
+		s.mayAccuse = func(accused *simNode) bool { return accused == n && c.want }
 		c.fault(s, n)
 		s.run(30 * time.Second)
-		if n.last.Self != c.want {
-			t.Errorf("%s: the node's state is %d, want %d", name, n.last.Self, c.want)
+		if n.last.InDoubt != c.want {
+			t.Errorf("%s: the node is in doubt: %t, want %t", name, n.last.InDoubt, c.want)
 		}
 	}
 }
 
-func TestAnOutdatedCopyOfTheLeaseLeavesNoAddressDark(t *testing.T) {
+func TestEveryNodeOfARackThatHasAVerdictIsInDoubtWithoutTheAPI(t *testing.T) {
+	s, n := newQuietCluster(t)
+	rack := append(s.observersOf(n)[:Quorum-1], n) // they still hear each other
+	for _, n := range rack {
+		n.side, n.lacksAPI = 1, true
+	}
+
+	s.mayAccuse = func(accused *simNode) bool { return accused.side == 1 }
+	s.run(3 * time.Second)
+	s.wantListed(rack...)
+	for _, n := range rack {
+		if !n.last.InDoubt {
+			t.Errorf("node%d is not in doubt", n.index)
+		}
+	}
+}
+
+func TestAnOutdatedCopyOfTheLeaseKeepsNoVerdict(t *testing.T) {
 	for name, loseAPI := range map[string]func(*simulation, *simNode) []*simNode{
 		"the node's":     func(_ *simulation, n *simNode) []*simNode { return []*simNode{n} },
 		"its observers'": (*simulation).observersOf,
@@ -209,8 +215,8 @@ func (s *simulation) closePort(n *simNode) {
 	}
 }
 
-// An agent of an earlier release sends nothing, so the simulation treats it as dead.
-func TestAnEarlierReleaseSuspendsAllVerdicts(t *testing.T) {
+// An agent without the key sends nothing, so the simulation treats it as dead.
+func TestAnUnreachableAgentIsExemptAndTheOtherVerdictsStay(t *testing.T) {
 	for name, c := range map[string]struct {
 		exit func(*simulation, *simNode)
 		// A node whose agent exits without a successor normally leaves the ring, so its observers wait for that.
@@ -236,16 +242,13 @@ func TestAnEarlierReleaseSuspendsAllVerdicts(t *testing.T) {
 			failed.dead = true
 			s.run(2 * time.Second)
 			s.wantListed(failed)
-			s.run(5 * time.Second)
-			s.wantListed()
-			d := s.byID[s.ring.recorders()[0]].last
-			if !d.Hold.IsClusterWide() || !slices.Equal(d.Unconfirmed, []string{s.ring.members[60].Name}) {
-				t.Errorf("the recorder does not name the earlier agent: %+v", d)
-			}
-
-			s.restart(old)
-			s.run(2 * time.Second)
+			s.run(10 * time.Second)
 			s.wantListed(failed)
+
+			d := s.byID[s.ring.recorders()[0]].last
+			if d.Hold != "" || !slices.Equal(d.Unreachable, []string{s.ring.members[60].Name}) {
+				t.Errorf("the recorder does not name the unreachable agent: %+v", d)
+			}
 		})
 	}
 }
@@ -272,9 +275,7 @@ func TestANodeWithoutTheAPILearnsOfItsSecondVerdict(t *testing.T) {
 	n.mute, n.lacksAPI = true, true
 	s.run(3 * time.Second)
 	s.wantListed(n)
-	if n.last.Self != model.PeerDead {
-		t.Error("the node still announces")
-	}
+	s.wantInDoubt(n)
 }
 
 func TestADeadNodeLeavesTheLeaseAfterKubernetesHasNoticed(t *testing.T) {
@@ -296,4 +297,44 @@ func TestAnAgentAnswersObserversWhosePingsGoToAnotherProcess(t *testing.T) {
 	}
 	s.run(10 * time.Second)
 	s.wantListed()
+}
+
+func TestAVerdictStaysWhileItsSilentNodeIsReady(t *testing.T) {
+	s, n := newQuietCluster(t)
+	n.dead = true
+	s.run(2 * VerdictTTL)
+	s.wantListed(n)
+	if s.writes != 1 {
+		t.Errorf("%d writes, want 1", s.writes)
+	}
+}
+
+func TestANodeThatIsCutOffWithMostOfItsObserversIsInDoubtBeforeItIsNotReady(t *testing.T) {
+	s, n := newQuietCluster(t)
+	for _, n := range append(s.observersOf(n)[:Quorum], n) {
+		n.side, n.lacksAPI = 1, true
+	}
+
+	s.mayAccuse = func(accused *simNode) bool { return accused.side == 1 }
+	s.run(verdictDeadline + time.Second)
+	if !n.last.InDoubt {
+		t.Error("the node is not in doubt")
+	}
+}
+
+func TestNoVerdictIsAddedThatARecorderOf07WouldRemove(t *testing.T) {
+	s, unconfirmed := newQuietCluster(t)
+	report := Message{Kind: Report, Votes: []Vote{{Node: unconfirmed.id, Finding: Unconfirmed}}}
+	for _, recorder := range s.ring.recorders() {
+		for _, o := range s.observersOf(unconfirmed)[:minUnreachableVotes] {
+			s.deliver(o, s.byID[recorder], report)
+		}
+	}
+
+	failed := s.byID[s.ring.members[90].ID]
+	failed.dead = true
+	s.run(reportTTL - time.Second)
+	s.wantListed()
+	s.run(3 * time.Second)
+	s.wantListed(failed)
 }

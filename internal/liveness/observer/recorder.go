@@ -9,8 +9,8 @@ import (
 const (
 	// reportTTL is how long a Report counts. It covers the loss of one repetition.
 	reportTTL = 5 * time.Second
-	// warmUp is how long a new recorder waits until it has certainly been told about all unconfirmed agents.
-	warmUp = confirmTimeout + reportInterval + time.Second
+	// warmUp is how long a new recorder waits until it has all votes, and so can recognize a mass failure.
+	warmUp = reportInterval + time.Second
 	// settleDelay is how long a recorder waits before a write. All votes about one failure arrive within this time, so a
 	// rack needs few writes, and a partition is recognized before its first verdict. It is half a round short of two
 	// rounds, so that a slightly early round still counts.
@@ -22,9 +22,8 @@ const (
 	maxSilentDivisor = 5
 	maxVerdicts      = 100
 
-	// minUnconfirmedVotes is the number of observers that must report an unconfirmed agent. It is below Quorum, because
-	// some observers may be of the earlier release too, and above 1, so that one broken link does not stop all verdicts.
-	minUnconfirmedVotes = 2
+	// minUnreachableVotes is the number of observers that must report an unreachable agent. One may have a broken link.
+	minUnreachableVotes = 2
 )
 
 // Verdict says that a node is silent, and who has found that.
@@ -47,7 +46,7 @@ type Hold string
 // The reasons for a Hold.
 const (
 	HoldWarmUp      Hold = "this agent has only just started to count votes"
-	HoldUnconfirmed Hold = "some ready agents do not answer (an earlier release, or blocked heartbeats)"
+	HoldUnconfirmed Hold = "agents of 0.7 report ready agents that do not answer"
 	HoldMassFailure Hold = "a large part of the cluster seems silent"
 	HoldLocalFault  Hold = "this agent does not hear most of its neighbours"
 )
@@ -67,10 +66,16 @@ type recorder struct {
 	warmAt       time.Duration
 	brakeEndsAt  time.Duration
 	pendingSince map[ID]time.Duration // the nodes whose entry in the Lease should change
+	keeper       keeper
 }
 
 func newRecorder(rank int, now time.Duration) *recorder {
-	return &recorder{rank: rank, reports: map[ID]report{}, warmAt: now + warmUp}
+	return &recorder{
+		rank:    rank,
+		reports: map[ID]report{},
+		warmAt:  now + warmUp,
+		keeper:  keeper{hellos: map[string]hello{}, startedAt: now},
+	}
 }
 
 // tally lists the observers that have cast each vote.
@@ -99,10 +104,10 @@ func (r *recorder) countVotes(now time.Duration, ring *Ring) tally {
 	return votes
 }
 
-// unconfirmedNodes returns the sorted names of the nodes that enough observers report as Unconfirmed.
-func (t tally) unconfirmedNodes(ring *Ring) (names []string) {
+// reportedNodes returns the sorted names of the nodes for which minUnreachableVotes observers have a finding.
+func (t tally) reportedNodes(ring *Ring, finding Finding) (names []string) {
 	for vote, voters := range t {
-		if vote.Finding == Unconfirmed && len(voters) >= minUnconfirmedVotes {
+		if vote.Finding == finding && len(voters) >= minUnreachableVotes {
 			member, _ := ring.Lookup(vote.Node)
 			names = append(names, member.Name)
 		}
@@ -128,8 +133,8 @@ func (r *recorder) hold(now time.Duration, ring *Ring, votes tally, listing List
 	switch {
 	case !wellConnected:
 		return HoldLocalFault
-	case len(votes.unconfirmedNodes(ring)) > 0:
-		return HoldUnconfirmed
+	case len(votes.reportedNodes(ring, Unconfirmed)) > 0:
+		return HoldUnconfirmed // a recorder of 0.7 would remove each verdict again
 	case now < r.brakeEndsAt:
 		return HoldMassFailure
 	case now < r.warmAt:
@@ -141,15 +146,18 @@ func (r *recorder) hold(now time.Duration, ring *Ring, votes tally, listing List
 // decide returns the changes to the Lease that are due.
 func (r *recorder) decide(now time.Duration, ring *Ring, listing Listing, wellConnected bool) Decision {
 	votes := r.countVotes(now, ring)
-	d := Decision{Hold: r.hold(now, ring, votes, listing, wellConnected)}
-	if d.Hold == HoldUnconfirmed {
-		d.Unconfirmed = votes.unconfirmedNodes(ring)
+	d := Decision{
+		Hold:        r.hold(now, ring, votes, listing, wellConnected),
+		Unreachable: votes.reportedNodes(ring, Unreachable),
 	}
 
 	var toChange []ID
 	for id, entry := range listing {
 		recovered := len(votes[Vote{Node: id, Finding: Recovered}]) >= Quorum
-		if recovered || !entry.InForce || d.Hold == HoldUnconfirmed {
+
+		// An expired verdict keeps addresses away from a silent agent, until the API says that it is not ready.
+		_, onRing := ring.Lookup(id)
+		if recovered || !entry.InForce || (entry.Expired && !onRing) {
 			toChange = append(toChange, id)
 		}
 	}

@@ -26,7 +26,9 @@ type simNode struct {
 	lacksAPI    bool
 	pausedUntil time.Duration
 	backlog     []packet // what arrived during a pause
-	listing     Listing  // the Lease as the node has last read it
+	read        Input    // the Lease as the node has last read it
+	profile     Profile
+	isOf07      bool // the agent sends no Hello, and knows no Roster
 }
 
 type packet struct {
@@ -47,10 +49,12 @@ type simulation struct {
 	byID     map[ID]*simNode
 	cutLinks map[[2]ID]bool // from, to
 
-	apiDown  bool
-	lease    Listing
-	listedAt map[ID]time.Duration
-	writes   int
+	apiDown      bool
+	lease        Listing
+	roster       *Roster
+	rosterWrites int
+	listedAt     map[ID]time.Duration
+	writes       int
 	// mayAccuse reports whether a verdict on the node would be right. Any other verdict fails the test.
 	mayAccuse func(*simNode) bool
 }
@@ -82,17 +86,18 @@ func newSimulation(t *testing.T, seed uint64, size, zones int, loss float64) *si
 		s.byID[n.id] = n
 	}
 
-	s.run(warmUp + time.Second)
+	s.run(max(warmUp, refuteDelay) + time.Second)
 	return s
 }
 
 func (s *simulation) restart(n *simNode) {
 	n.dead = false
-	n.agent = NewAgent(n.id, &s.ring, func(to ID, m Message) { s.deliver(n, s.byID[to], m) }, s.now)
+	n.agent = NewAgent(testNode(n.index, 1).Name, &s.ring, func(to ID, m Message) { s.deliver(n, s.byID[to], m) }, s.now)
 }
 
 func (s *simulation) deliver(from, to *simNode, m Message) {
-	blocked := to.dead || to.deaf || from.mute || from.side != to.side || s.cutLinks[[2]ID{from.id, to.id}]
+	m.IgnoresRoster = from.isOf07
+	blocked := (from.isOf07 && m.Kind == Hello) || to.dead || to.deaf || from.mute || from.side != to.side || s.cutLinks[[2]ID{from.id, to.id}]
 	switch {
 	case blocked || s.rand.Float64() < s.loss:
 	case s.now < to.pausedUntil:
@@ -111,13 +116,13 @@ func (s *simulation) run(d time.Duration) {
 func (s *simulation) round() {
 	s.now += Interval
 	for id, entry := range s.lease {
-		if entry.InForce && s.now-s.listedAt[id] >= VerdictTTL {
+		if !entry.Expired && s.now-s.listedAt[id] >= VerdictTTL {
 			s.lease = maps.Clone(s.lease)
-			s.lease[id] = Entry{Node: entry.Node}
+			s.lease[id] = Entry{Node: entry.Node, InForce: true, Expired: true}
 		}
 	}
 
-	published := s.lease
+	published := Input{Listing: s.lease, Roster: s.roster}
 	for _, n := range s.nodes {
 		if n.dead || s.now < n.pausedUntil {
 			continue
@@ -129,9 +134,13 @@ func (s *simulation) round() {
 
 		hasAPI := !s.apiDown && !n.lacksAPI
 		if hasAPI {
-			n.listing = published
+			n.read = published
 		}
-		n.last = n.agent.Tick(s.now, Input{Listing: n.listing, APIUnreachable: n.last.ProbeAPI && !hasAPI})
+		n.read.Profile = n.profile
+		n.last = n.agent.Tick(s.now, n.read)
+		if n.isOf07 {
+			n.last.RosterUpdate = RosterUpdate{}
+		}
 		if hasAPI {
 			s.write(n.last)
 		}
@@ -139,6 +148,10 @@ func (s *simulation) round() {
 }
 
 func (s *simulation) write(d Decision) {
+	if update := d.RosterUpdate; update.From == s.roster && update.To != s.roster {
+		s.roster = update.To
+		s.rosterWrites++
+	}
 	if len(d.Add)+len(d.Remove) == 0 {
 		return
 	}
@@ -177,7 +190,7 @@ func (s *simulation) observersOf(n *simNode) (observers []*simNode) {
 	return observers
 }
 
-// wantListed checks that the Lease lists exactly these nodes, and that no other node withdraws its addresses.
+// wantListed checks that the Lease lists exactly these nodes.
 func (s *simulation) wantListed(nodes ...*simNode) {
 	s.t.Helper()
 	for _, n := range s.nodes {
@@ -185,8 +198,15 @@ func (s *simulation) wantListed(nodes ...*simNode) {
 		if _, listed := s.lease[n.id]; listed != want {
 			s.t.Errorf("at %s, node%d is listed: %t, want %t", s.now, n.index, listed, want)
 		}
-		if !want && !n.dead && n.last.Self != model.PeerHealthy {
-			s.t.Errorf("at %s, node%d withdraws its addresses without a verdict", s.now, n.index)
+	}
+}
+
+// wantInDoubt checks that exactly these live nodes are in doubt.
+func (s *simulation) wantInDoubt(nodes ...*simNode) {
+	s.t.Helper()
+	for _, n := range s.nodes {
+		if want := slices.Contains(nodes, n); !n.dead && n.last.InDoubt != want {
+			s.t.Errorf("at %s, node%d is in doubt: %t, want %t", s.now, n.index, n.last.InDoubt, want)
 		}
 	}
 }
@@ -195,8 +215,8 @@ func (s *simulation) wantListed(nodes ...*simNode) {
 func (s *simulation) runWithPauses(d time.Duration) {
 	for end := s.now + d; s.now < end; s.round() {
 		for range max(1, len(s.nodes)/500) {
-			if n := s.nodes[s.rand.IntN(len(s.nodes))]; s.now >= n.pausedUntil+timeout {
-				n.pausedUntil = s.now + time.Duration(s.rand.Int64N(int64(timeout)))
+			if n := s.nodes[s.rand.IntN(len(s.nodes))]; s.now >= n.pausedUntil+Timeout {
+				n.pausedUntil = s.now + time.Duration(s.rand.Int64N(int64(Timeout)))
 			}
 		}
 	}
@@ -291,8 +311,10 @@ func simulate(t *testing.T, seed uint64, size int, duration time.Duration) {
 		maxWrites = max(maxWrites, s.writes-writesBefore)
 
 		s.heal()
-		s.runWithPauses(19 * time.Second)
+		s.runWithPauses(17 * time.Second)
+		s.run(2 * time.Second)
 		s.wantListed()
+		s.wantInDoubt()
 	}
 
 	slices.Sort(delays)

@@ -10,7 +10,7 @@ type subjectState uint8
 
 const (
 	neverHeard subjectState = iota
-	confirmed               // the agent has answered, so it knows these rules
+	confirmed               // the agent has answered
 	exited                  // the agent has said goodbye, or its port is closed
 	replaced                // the agent has said goodbye, and its successor has not answered yet
 )
@@ -21,7 +21,6 @@ type subject struct {
 	state       subjectState
 	missedPings int
 	since       time.Duration // when state last changed, or the node started to answer again
-	answeredAt  time.Duration
 }
 
 func (s *subject) isAnswering() bool { return s.state == confirmed && s.missedPings < maxMissedPings }
@@ -32,7 +31,6 @@ func (s *subject) recordAck(now time.Duration) {
 	}
 	s.state = confirmed
 	s.missedPings = 0
-	s.answeredAt = now
 }
 
 // finding returns the observer's finding about the node, or 0 if there is nothing to report.
@@ -43,16 +41,14 @@ func (s *subject) finding(now time.Duration, listed bool) Finding {
 			return Recovered
 		}
 		return 0
-	case s.state == confirmed && now-s.answeredAt < VerdictTTL:
-		return Silent
 	case s.state == confirmed:
-		return Unconfirmed // a dead node would have left the ring by now
+		return Silent
 	case s.state == neverHeard && listed:
 		return 0 // the node had died before this agent started to observe it
 	case s.state == exited && now-s.since < VerdictTTL:
 		return 0 // the node shuts down or reboots, and will leave the ring before another agent is ready on it
 	case now-s.since >= confirmTimeout:
-		return Unconfirmed
+		return Unreachable
 	}
 	return 0
 }
@@ -67,12 +63,17 @@ func (a *Agent) findSubject(id ID) *subject {
 }
 
 // vote sends this observer's votes to the recorders, if they are due. It sends nothing while all subjects answer.
-func (a *Agent) vote(listing Listing, wellConnected bool) {
+func (a *Agent) vote(in Input, wellConnected bool) {
 	var votes []Vote
 	aboutToVote := false
 	for i := range a.subjects {
 		s := &a.subjects[i]
-		finding := s.finding(a.now, listing[s.id].InForce)
+		if s.state == neverHeard && in.KnownDead[s.id] {
+			s.state = confirmed
+			s.missedPings = maxMissedPings
+		}
+
+		finding := s.finding(a.now, in.Listing[s.id].InForce)
 		if finding != 0 && (finding != Silent || wellConnected) {
 			votes = append(votes, Vote{Node: s.id, Finding: finding})
 		}

@@ -11,6 +11,7 @@ import (
 
 	"minato/internal/loadbalancer/announce"
 	"minato/internal/model"
+	"minato/test/kit/livenesstest"
 )
 
 func withAgents(s *model.Snapshot, nodes ...string) *model.Snapshot {
@@ -69,7 +70,7 @@ func TestHeartbeatsGoBeforeTheAgentsService(t *testing.T) {
 		"heard by nobody but itself":  {[]model.Peer{{NodeName: "b"}}, ""},
 		"heard before, and then gone": {[]model.Peer{{NodeName: "a"}, {NodeName: "b", State: model.PeerStopped}}, ""},
 	} {
-		if a := announce.New(s.WithPeers(c.peers)).Lookup(vip); a.Node != c.want {
+		if a := announce.New(livenesstest.WithPeers(s, c.peers)).Lookup(vip); a.Node != c.want {
 			t.Errorf("%s: announced by %q, want %q", name, a.Node, c.want)
 		}
 	}
@@ -102,7 +103,7 @@ func anyChange(t *rapid.T, s *model.Snapshot, name string, names []string) *mode
 	if kind == "peers" {
 		state := model.PeerState(rapid.IntRange(0, int(model.PeerStopped)).Draw(t, "state"))
 		peers := []model.Peer{{NodeName: name, State: state}, {NodeName: "z"}}
-		return s.WithPeers(peers[:rapid.IntRange(0, 2).Draw(t, "")])
+		return livenesstest.WithPeers(s, peers[:rapid.IntRange(0, 2).Draw(t, "")])
 	}
 	return s.Edit(func(e *model.Editor) {
 		switch kind {

@@ -12,9 +12,9 @@
 // node fails, only its own addresses move. The hash is the same as in MetalLB's speaker/layer2_controller.go, so a
 // cluster that migrates from MetalLB keeps its announcers.
 //
-// A node counts as alive while its Node object is Ready and its agent's heartbeats arrive (Snapshot.Peers). Heartbeats
-// reveal a failure sooner than a Lease does. A node that is cut off from most other nodes announces nothing, so that
-// only one side of a network partition announces. A node is also skipped if the API reports no live agent on it.
+// A node counts as alive while its Node object is Ready, and Snapshot.Liveness does not list it as failed. A node is
+// also skipped if the API reports no live agent on it. While the agent is in doubt, the LAN may correct the election;
+// see correction.go.
 //
 // This package sends no packets; announce/lan and announce/bgp do. Addresses are allocated by package ipam.
 package announce
@@ -58,7 +58,9 @@ const (
 	NoDSRSupport                                // the node's heartbeats do not advertise DSR support
 	OtherSubnet                                 // the node is on another subnet, so it cannot be reached by MAC address
 	OtherServiceHasPrecedence                   // the address is shared, and the node lacks an older Service's pods
-	AgentsTooOld                                // announcing from a node without a pod needs up-to-date agents
+	AgentsUnheard                               // announcing from a node without a pod needs all agents to be heard
+	CorrectedByLAN                              // the node won the election, but does not answer for the address
+	BeyondDSRLimit                              // MaxDSRMembers other nodes share the connections
 	NoInterface                                 // another node has an interface for the address, and this one has none
 )
 
@@ -86,10 +88,12 @@ var reasonTexts = [...]string{
 	NoBGPPeer:                 "the node has no BGPPeer for this address and its IP family",
 	NetworkUnavailable:        "node condition NetworkUnavailable",
 	NoCarrier:                 "its link for this address has no carrier",
-	NoDSRSupport:              "its agent is too old or still starting, or the node cannot pass packets on",
+	NoDSRSupport:              "its agent is still starting, or the node cannot pass packets on",
 	OtherSubnet:               "the node is on another subnet",
 	OtherServiceHasPrecedence: "the address is shared, and an older Service has no ready endpoint here",
-	AgentsTooOld:              "it has no pod, and may announce without one only if all agents are up to date and heard",
+	AgentsUnheard:             "it has no pod, and may announce without one only once all agents are heard",
+	CorrectedByLAN:            "it is elected, but heartbeats fail, and ARP or NDP shows that it does not have the address",
+	BeyondDSRLimit:            "enough other nodes share the connections",
 	NoInterface:               "it has no interface in the subnet of this address, or none that the L2Advertisement lists",
 }
 
@@ -133,6 +137,10 @@ func (a *Announcement) SkippedNodes() []SkippedNode {
 	var eligibleByRank [numRanks][]SkippedNode
 	for node := range a.cluster.Nodes() {
 		nodeRank, reason, eligible := a.election.explainNode(a.cluster, node)
+		if node.Name == a.ElectedNode() {
+			reason = CorrectedByLAN
+		}
+
 		skipped := SkippedNode{Node: node.Name, Reason: reason}
 		switch {
 		case !eligible:
@@ -245,6 +253,7 @@ func (p *Plan) bindToCluster(a *Announcement) *Announcement {
 	}
 	bound := *a
 	bound.cluster = p.cluster
+	bound.applyCorrection()
 	return &bound
 }
 

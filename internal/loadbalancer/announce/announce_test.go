@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/loadbalancer/announce"
 	"minato/internal/model"
+	"minato/test/kit/livenesstest"
 )
 
 func addr(s string) netip.Addr { return netip.MustParseAddr(s) }
@@ -204,7 +205,7 @@ func TestHeartbeatsOutrankTheNodeObject(t *testing.T) {
 			local(balancer("web", vip, first)), true, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			a := announce.New(snapshot(pools(), nodes("a", "b", "c"), tt.svc).WithPeers(tt.peers)).Lookup(vip)
+			a := announce.New(livenesstest.WithPeers(snapshot(pools(), nodes("a", "b", "c"), tt.svc), tt.peers)).Lookup(vip)
 			if a.Node == first != tt.own || !tt.own && !slices.Contains(others, a.Node) {
 				t.Errorf("announced by %q, the first by hash is %q", a.Node, first)
 			}
@@ -219,7 +220,7 @@ func TestAChangeOfPeersIsPlanned(t *testing.T) {
 	s := snapshot(pools(), nodes("a", "b"), balancer("web", vip, "a", "b"))
 	before := announce.New(s)
 	first := before.Lookup(vip).Node
-	after := before.Next(s.WithPeers([]model.Peer{{NodeName: first, State: model.PeerDead}}))
+	after := before.Next(livenesstest.WithPeers(s, []model.Peer{{NodeName: first, State: model.PeerDead}}))
 	if after.Lookup(vip).Node == first || after.Next(s).Lookup(vip).Node != first {
 		t.Errorf("announced by %s, without it %s, with it again %s", first, after.Lookup(vip).Node,
 			after.Next(s).Lookup(vip).Node)

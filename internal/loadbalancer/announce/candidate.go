@@ -1,16 +1,12 @@
 package announce
 
-import (
-	"slices"
-
-	"minato/internal/model"
-)
+import "minato/internal/model"
 
 // cluster is a snapshot plus the cluster-wide facts that are needed to evaluate one node without scanning the others.
 type cluster struct {
 	*model.Snapshot
 	numNonExcludedNodes int  // the number of nodes without the exclude-from-external-load-balancers label
-	useElectionV2       bool // all agents support the election rules in sharing.go and edge.go
+	useElectionV2       bool // all agents apply the election rules in sharing.go and edge.go
 	comparesInterfaces  bool // all live agents have model.Peer.ComparesInterfaces
 }
 
@@ -27,32 +23,16 @@ func (c cluster) withChanges(snapshot *model.Snapshot, changes model.Changes) cl
 	}
 
 	if changes.PeersChanged {
-		c.useElectionV2 = allSupportElectionV2(snapshot.Peers)
-		c.comparesInterfaces = !slices.ContainsFunc(snapshot.Peers, func(peer model.Peer) bool {
-			return peer.State < model.PeerDead && !peer.ComparesInterfaces
-		})
+		// This agent may not know every other agent, for example if one node's heartbeats do not reach it. So it is enough
+		// that one agent does.
+		c.useElectionV2 = false
+		c.comparesInterfaces = true
+		for peer := range snapshot.Liveness.LiveAgents() {
+			c.useElectionV2 = c.useElectionV2 || peer.SeenAllPeers
+			c.comparesInterfaces = c.comparesInterfaces && peer.ComparesInterfaces
+		}
 	}
 	return c
-}
-
-// allSupportElectionV2 reports whether all live agents support the newer election rules, for shared addresses
-// (sharing.go) and for announcers without a pod (edge.go). Each agent computes the election on its own, so all must use
-// the same rules.
-//
-// This agent may not know every other agent, for example if one node's heartbeats do not reach it. So at least one peer
-// must also report that it has heard from all agents.
-func allSupportElectionV2(peers []model.Peer) bool {
-	anySeenAll := false
-	for _, peer := range peers {
-		if peer.State >= model.PeerDead {
-			continue // ignore dead peers: agents that start later cannot learn their version, and all agents must agree
-		}
-		if !peer.ElectionV2 {
-			return false
-		}
-		anySeenAll = anySeenAll || peer.SeenAllPeers
-	}
-	return anySeenAll
 }
 
 // candidate is a node with its health and capabilities, which are the same in the elections for all addresses.
@@ -75,17 +55,12 @@ func (c candidate) isRecoveringOrLeaving() bool {
 // evaluateNode determines whether a node is fit to announce addresses. The exclude-from-external-load-balancers label
 // is ignored if every node has it, as in a single-node cluster.
 func (c cluster) evaluateNode(node *model.Node) candidate {
-	result := candidate{Node: node}
-	state := model.PeerHealthy
-	hasHeartbeats := false
+	peer, _ := c.Liveness.Peer(node.Name)
+	state := peer.State
+	result := candidate{Node: node, lanInterfaces: peer.Interfaces, supportsDSR: peer.SupportsDSR}
 
-	i := slices.IndexFunc(c.Peers, func(peer model.Peer) bool { return peer.NodeName == node.Name })
-	if i >= 0 {
-		result.lanInterfaces = c.Peers[i].Interfaces
-		result.supportsDSR = c.Peers[i].SupportsDSR
-		state = c.Peers[i].State
-		hasHeartbeats = len(c.Peers) > 1 // an agent that hears only itself is not heard by the others either
-	}
+	// An agent that hears only itself is not heard by the others either.
+	hasHeartbeats := !peer.Unheard && len(c.Liveness.Peers) > 1
 
 	switch {
 	case !node.Ready:

@@ -2,7 +2,10 @@ package announce
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"maps"
 	"net/netip"
+	"slices"
 	"time"
 
 	"minato/internal/model"
@@ -13,8 +16,8 @@ type DSRPort struct {
 	AddrPort netip.AddrPort
 	Service  model.ServiceName
 	Members  []DSRMember // sorted by name
-	// SkippedNodes lists the nodes that have usable endpoints but receive no new connections. Nodes that have never
-	// sent a heartbeat are omitted.
+	// SkippedNodes lists the nodes that have usable endpoints but receive no new connections. Nodes with an unknown
+	// agent, and those far beyond MaxDSRMembers, are omitted.
 	SkippedNodes []SkippedNode
 }
 
@@ -74,14 +77,14 @@ func (a *Announcement) planDSRPort(svc *model.Service, frontend model.Frontend, 
 
 		// A skipped node stays a member, with weight 0, because it may still hold open connections.
 		if c.isMember {
-			c.MissesHeartbeats = c.Weight == 0 && (c.peerState == model.PeerDead || c.peerState == model.PeerStopped)
+			c.MissesHeartbeats = c.Weight == 0 && c.mayHaveStaleRules
 			port.Members = append(port.Members, c.DSRMember)
 		}
 	}
 	return port
 }
 
-// dsrCandidates evaluates each node that is known from heartbeats for one DSR port. best is the best priority among the
+// dsrCandidates evaluates the nodes of dsrPeers for one DSR port. best is the best priority among the
 // nodes that can accept new connections, or nil if no node can.
 func (a *Announcement) dsrCandidates(svc *model.Service, frontend model.Frontend,
 	subnets []netip.Prefix) (candidates []dsrCandidate, best *dsrPriority) {
@@ -90,14 +93,17 @@ func (a *Announcement) dsrCandidates(svc *model.Service, frontend model.Frontend
 		hasEndpoint[backend.NodeName] = true
 	}
 
-	for _, peer := range a.cluster.Peers {
+	peers, spare := a.dsrPeers(hasEndpoint)
+	for _, peer := range peers {
 		node := a.cluster.NodeByName(peer.NodeName)
 		if node == nil {
 			continue
 		}
 
 		member := DSRMember{Node: node.Name, Addr: node.Addr(a.Addr.Is6()), HasEndpoint: hasEndpoint[node.Name]}
-		c := dsrCandidate{DSRMember: member, peerState: peer.State}
+		lacksAgent := peer.Unheard && a.cluster.LacksAgent(node.Name)
+		c := dsrCandidate{DSRMember: member, mayHaveStaleRules: peer.State >= model.PeerPartitioned || lacksAgent}
+
 		var usable model.Selection
 		if c.HasEndpoint {
 			usable = model.Select(svc, frontend, node, model.Outside)
@@ -107,13 +113,17 @@ func (a *Announcement) dsrCandidates(svc *model.Service, frontend model.Frontend
 		// A node is a member if packets can be forwarded to it. A node that misses heartbeats remains a member, so that its
 		// connections survive, until mayResetDeadNodeConns gives up on them.
 		c.skipReason = dsrUnreachableReason(peer, c.Addr, subnets)
-		if peer.State == model.PeerDead && (c.skipReason != 0 || mayResetDeadNodeConns(svc, node)) {
+		_, mayBeDead := a.cluster.Liveness.MayBeDead(node)
+		isSilent := mayBeDead && peer.State != model.PeerPartitioned
+		if isSilent && (c.skipReason != 0 || mayResetDeadNodeConns(svc, node)) {
 			c.skipReason = NodeDead
 		}
 
 		c.isMember = c.skipReason == 0
 		// Only a healthy member with usable endpoints gets a priority, and so competes for new connections.
-		if c.isMember {
+		if c.isMember && spare[node.Name] {
+			c.skipReason = BeyondDSRLimit
+		} else if c.isMember {
 			c.priority, c.skipReason = a.nodeDSRPriority(node, usable)
 		}
 		if c.skipReason == 0 && (best == nil || c.priority.compare(*best) < 0) {
@@ -124,14 +134,66 @@ func (a *Announcement) dsrCandidates(svc *model.Service, frontend model.Frontend
 	return candidates, best
 }
 
+// MaxDSRMembers limits the nodes among which the connections to one port are spread. It is as large as a small cluster,
+// so that the members stay the same when a cluster grows.
+const MaxDSRMembers = model.MaxSmallClusterNodes
+
+// dsrPeers returns the known agents that may be members of a port, sorted by name. Nodes with endpoints are preferred.
+// Up to MaxDSRMembers more of them are spare: they may have had a share before a scale-up, and still hold connections.
+func (a *Announcement) dsrPeers(hasEndpoint map[string]bool) (peers []model.Peer, spare map[string]bool) {
+	record := a.cluster.Liveness
+	if record.Unlisted == nil {
+		return record.Peers, nil
+	}
+
+	names := slices.Collect(maps.Keys(hasEndpoint))
+	if len(names) > MaxDSRMembers {
+		names = a.preferredDSRNodes(names)[:min(len(names), 2*MaxDSRMembers)]
+		spare = map[string]bool{}
+		for _, name := range names[MaxDSRMembers:] {
+			spare[name] = true
+		}
+	}
+
+	for name := range a.cluster.AgentNodes() {
+		if len(names) >= MaxDSRMembers {
+			break
+		}
+		if !hasEndpoint[name] {
+			names = append(names, name)
+		}
+	}
+
+	slices.Sort(names)
+	peers = make([]model.Peer, len(names))
+	for i, name := range names {
+		peers[i], _ = record.Peer(name)
+	}
+	return peers, spare
+}
+
+// preferredDSRNodes sorts nodes by rendezvous hashing, so that each address uses other nodes, and keeps them when nodes
+// come and go.
+func (a *Announcement) preferredDSRNodes(names []string) []string {
+	suffix := "#" + a.Addr.String()
+	hashes := make(map[string]string, len(names))
+	for _, name := range names {
+		hash := sha256.Sum256([]byte(name + suffix))
+		hashes[name] = string(hash[:])
+	}
+
+	slices.SortFunc(names, func(x, y string) int { return cmp.Compare(hashes[x], hashes[y]) })
+	return names
+}
+
 // dsrCandidate is a node that is being considered as a member of one DSR port.
 type dsrCandidate struct {
 	DSRMember
-	peerState    model.PeerState
-	isMember     bool
-	numEndpoints int // the number of usable endpoints on the node
-	priority     dsrPriority
-	skipReason   Reason // why the node receives no new connections; 0 if it does
+	mayHaveStaleRules bool // the node's agent is down, or does not know what the others know
+	isMember          bool
+	numEndpoints      int // the number of usable endpoints on the node
+	priority          dsrPriority
+	skipReason        Reason // why the node receives no new connections; 0 if it does
 }
 
 // dsrPriority orders the nodes that could receive new connections to a port. Only the nodes with the best priority

@@ -33,7 +33,7 @@ func (e *election) reasonForNodeWithoutPod(c cluster, cand candidate) Reason {
 	case !needsEdgeNode:
 		return NoLocalEndpoint
 	case !e.useElectionV2:
-		return AgentsTooOld
+		return AgentsUnheard
 	case !cand.supportsDSR:
 		return NoDSRSupport
 	}

@@ -16,7 +16,7 @@ type election struct {
 	*eligibility
 	hashSuffix         string // appended to the node name before hashing
 	advertisements     []model.L2Advertisement
-	useElectionV2      bool // see allSupportElectionV2
+	useElectionV2      bool // see cluster
 	comparesInterfaces bool // see cluster
 
 	shortlist      *shortlist // nil if only nodes with local endpoints can serve the address

@@ -62,6 +62,7 @@ func newPlanRound(previous cluster, snapshot *model.Snapshot, changes model.Chan
 	r.replanAll = previous.Snapshot == nil ||
 		previous.AgentsKnown() != snapshot.AgentsKnown() ||
 		(previous.numNonExcludedNodes == 0) != (r.numNonExcludedNodes == 0) ||
+		previous.Liveness.Unlisted != snapshot.Liveness.Unlisted ||
 		previous.useElectionV2 != r.useElectionV2 ||
 		previous.comparesInterfaces != r.comparesInterfaces
 	if r.replanAll {
@@ -73,8 +74,14 @@ func newPlanRound(previous cluster, snapshot *model.Snapshot, changes model.Chan
 		names = append(names, change.Name)
 	}
 	if changes.PeersChanged {
-		for _, peer := range slices.Concat(previous.Peers, snapshot.Peers) {
-			names = append(names, peer.NodeName)
+		names = append(names, snapshot.Liveness.ChangedPeers(previous.Liveness)...)
+
+		// The agent's own node is affected by its corrections, and by whether it hears anybody else.
+		names = append(names, snapshot.Liveness.Self)
+		for _, peers := range [][]model.Peer{previous.Liveness.Peers, snapshot.Liveness.Peers} {
+			if len(peers) == 1 {
+				names = append(names, peers[0].NodeName)
+			}
 		}
 	}
 	slices.Sort(names)

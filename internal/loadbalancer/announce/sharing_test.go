@@ -13,6 +13,7 @@ import (
 
 	"minato/internal/loadbalancer/announce"
 	"minato/internal/model"
+	"minato/test/kit/livenesstest"
 )
 
 // sharer is a Service of policy Local at a port of vip. A lower port makes it older.
@@ -36,16 +37,14 @@ func direct(s *model.Service) *model.Service {
 func heard(s *model.Snapshot, edits ...func(*model.Peer)) *model.Snapshot {
 	var peers []model.Peer
 	for n := range s.Nodes() {
-		p := model.Peer{NodeName: n.Name, SupportsDSR: true, ElectionV2: true, SeenAllPeers: true}
+		p := model.Peer{NodeName: n.Name, SupportsDSR: true, SeenAllPeers: true}
 		for _, edit := range edits {
 			edit(&p)
 		}
 		peers = append(peers, p)
 	}
-	return s.WithPeers(peers)
+	return livenesstest.WithPeers(s, peers)
 }
-
-func olderAgent(p *model.Peer) { p.ElectionV2 = false }
 
 func only(node string, edit func(*model.Peer)) func(*model.Peer) {
 	return func(p *model.Peer) {
@@ -155,8 +154,8 @@ func atEdge(n *model.Node) { n.Labels = map[string]string{"edge": ""} }
 func TestWhenANodeWithoutAPodAnnounces(t *testing.T) {
 	all := []*model.Node{node("a", atEdge), node("b", atEdge), node("c"), node("d")}
 	web := func(hosts ...string) *model.Service { return direct(sharer(80, model.TCP, hosts...)) }
-	silent := func(p *model.Peer) { p.State = model.PeerDead }
 	deaf := func(p *model.Peer) { p.SeenAllPeers = false }
+	silent := func(p *model.Peer) { p.State = model.PeerDead }
 	unable := func(p *model.Peer) { p.SupportsDSR = false }
 	for _, c := range []struct {
 		name    string
@@ -170,10 +169,8 @@ func TestWhenANodeWithoutAPodAnnounces(t *testing.T) {
 		{"one cannot pass packets on", web("c"), []func(*model.Peer){only("a", unable)}, "b"},
 		{"the pod's node cannot receive them", web("c"), []func(*model.Peer){only("c", unable)}, ""},
 		{"without direct server return", sharer(80, model.TCP, "c"), nil, ""},
-		{"any agent is older", web("c"), []func(*model.Peer){only("d", olderAgent)}, ""},
 		{"no agent has heard all others", web("c"), []func(*model.Peer){deaf}, ""},
 		{"only one has not", web("c"), []func(*model.Peer){only("a", deaf)}, "ab"},
-		{"the older agent is gone", web("c"), []func(*model.Peer){only("d", olderAgent), only("d", silent)}, "ab"},
 	} {
 		got := announce.New(heard(snapshot(edgePools(), all, c.service), c.peers...)).Lookup(vip).Node
 		if !strings.Contains(c.want, got) || got == "" && c.want != "" {
@@ -185,8 +182,8 @@ func TestWhenANodeWithoutAPodAnnounces(t *testing.T) {
 func TestWhyNoEdgeNodeAnnounces(t *testing.T) {
 	s := snapshot(edgePools(), []*model.Node{node("a", atEdge), node("b")}, direct(sharer(80, model.TCP, "b")))
 	for want, edit := range map[announce.Reason]func(*model.Peer){
-		announce.NoDSRSupport: func(p *model.Peer) { p.SupportsDSR = false },
-		announce.AgentsTooOld: olderAgent,
+		announce.NoDSRSupport:  func(p *model.Peer) { p.SupportsDSR = false },
+		announce.AgentsUnheard: func(p *model.Peer) { p.SeenAllPeers = false },
 	} {
 		if got := reasons(announce.New(heard(s, edit)).Lookup(vip)); got[0] != "a: "+want.String() {
 			t.Errorf("reasons %q, want %s", got, want)
@@ -200,7 +197,7 @@ func TestOldAndNewAgentsElectTheSameNode(t *testing.T) {
 	all := []*model.Node{node("a", atEdge), node("b", atEdge), node("c"), node("d")}
 	rapid.Check(t, func(t *rapid.T) {
 		s := snapshot(rapid.SampledFrom([]*model.LoadBalancing{pools(), edgePools()}).Draw(t, "pools"), all)
-		plan, peers := announce.New(s), heard(s).Peers
+		plan, peers := announce.New(s), heard(s).Liveness.Peers
 
 		for range rapid.IntRange(1, 8).Draw(t, "changes") {
 			if rapid.Bool().Draw(t, "service") {
@@ -211,25 +208,14 @@ func TestOldAndNewAgentsElectTheSameNode(t *testing.T) {
 			} else {
 				peers = slices.Clone(peers)
 				p := &peers[rapid.IntRange(0, len(peers)-1).Draw(t, "agent")]
-				p.ElectionV2, p.SupportsDSR = rapid.Bool().Draw(t, "new"), rapid.Bool().Draw(t, "spreads")
+				p.SeenAllPeers, p.SupportsDSR = rapid.Bool().Draw(t, "heard all"), rapid.Bool().Draw(t, "spreads")
 				p.State = model.PeerState(rapid.IntRange(0, int(model.PeerStopped)).Draw(t, "state"))
 			}
 
-			s = s.WithPeers(peers)
+			s = livenesstest.WithPeers(s, peers)
 			plan = plan.Next(s)
 			if d := cmp.Diff(text(announce.New(s)), text(plan)); d != "" {
 				t.Fatalf("-new +next:\n%s", d)
-			}
-
-			olderRuns := slices.ContainsFunc(peers, func(p model.Peer) bool {
-				return !p.ElectionV2 && p.State < model.PeerDead
-			})
-			asOlder := slices.Clone(peers)
-			for i := range asOlder {
-				asOlder[i].ElectionV2 = false
-			}
-			if d := cmp.Diff(text(announce.New(s.WithPeers(asOlder))), text(plan)); olderRuns && d != "" {
-				t.Fatalf("-older +newer:\n%s", d)
 			}
 		}
 	})

@@ -75,7 +75,7 @@ func New(cfg Config, nodes []model.Node) *Fleet {
 		ns := netns.FromPath(n.Netns)
 		node := &Node{
 			Node:      n,
-			View:      source.NewNodeView(cfg.Source, n.Name),
+			View:      source.NewNodeView(cfg.Source),
 			condition: condition(cfg.Conditions[n.Name]),
 			uplink:    newUplink(func(ctx context.Context) (net.Conn, error) { return cfg.DialAPI(ctx, ns) }),
 		}
@@ -152,7 +152,7 @@ func (f *Fleet) heartbeatMembers(s *model.Snapshot) []heartbeat.Member {
 func (n *Node) setMembership(m heartbeat.Membership) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.View.SetPeers(m.Peers)
+	n.View.SetLiveness(m.Liveness)
 	n.isHostUnreachable = !m.TieBreakerReachable
 	n.isResumingFromPause = false
 	n.updateConnectivity()

@@ -37,7 +37,7 @@ func (f *feed) publish(b model.Backend) {
 func fleetOn(f apply.Source, board *status.Board, nodes ...string) *Fleet {
 	fleet := &Fleet{cfg: Config{Board: board}, source: f}
 	for _, n := range nodes {
-		fleet.Nodes = append(fleet.Nodes, &Node{Node: model.Node{Name: n}, View: source.NewNodeView(source.NewBuilder(), n)})
+		fleet.Nodes = append(fleet.Nodes, &Node{Node: model.Node{Name: n}, View: source.NewNodeView(source.NewBuilder())})
 	}
 	return fleet
 }

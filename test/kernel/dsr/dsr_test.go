@@ -21,6 +21,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/nfnl"
 	"minato/test/kit/directreturn"
+	"minato/test/kit/livenesstest"
 	"minato/test/kit/netnstest"
 )
 
@@ -50,9 +51,9 @@ func (l *lan) expectPods(want string) {
 }
 
 func (l *lan) changePeer(n *directreturn.Node, change func(*model.Peer)) {
-	peers := slices.Clone(l.Snapshot.Peers)
+	peers := slices.Clone(l.Snapshot.Liveness.Peers)
 	change(&peers[slices.Index(l.Nodes, n)])
-	l.Snapshot = l.Snapshot.WithPeers(peers)
+	l.Snapshot = livenesstest.WithPeers(l.Snapshot, peers)
 }
 
 // settle ends the time in which nodes may disagree.
@@ -225,7 +226,7 @@ func TestSomeNodesGetNoShare(t *testing.T) {
 	}{
 		{peer: model.Peer{State: model.PeerDead, SupportsDSR: true}},
 		{peer: model.Peer{State: model.PeerStopped, SupportsDSR: true}},
-		{event: other.Name + ": its agent is too old"},
+		{event: other.Name + ": its agent is still starting, or the node cannot pass packets on"},
 		{model.Peer{SupportsDSR: true}, func(n *model.Node) { n.ExcludedFromLoadBalancers = true }, ""},
 		{model.Peer{SupportsDSR: true}, func(n *model.Node) { n.Addrs = []netip.Addr{netip.MustParseAddr("172.31.0.1")} },
 			other.Name + ": the node is on another subnet"},
@@ -286,7 +287,7 @@ func TestTheRulesAreAdoptedRepairedAndRemoved(t *testing.T) {
 	const list = "nft -a list table ip minato-direct | head -n 1; nft list map ip minato-direct first | tr , '\\n' | wc -l"
 	before := netnstest.Shellf(t, n.NS, list)
 	n.Restart()
-	n.Apply(l.Snapshot.WithPeers(nil))
+	n.Apply(livenesstest.WithPeers(l.Snapshot, nil))
 	if got := netnstest.Shellf(t, n.NS, list); got != before || !n.Joined {
 		t.Errorf("before the first heartbeats: %s, want %s; joined: %t", got, before, n.Joined)
 	}
@@ -345,5 +346,58 @@ func TestAnAddressOnASecondLinkIsPlainLocal(t *testing.T) {
 	l.Set(l.Service("shop", "r", at), nil)
 	if all, _ := n.Direct.DSRPorts(at.Addr()); all != nil || !strings.Contains(fmt.Sprint(n.Events), "than eth0") {
 		t.Errorf("spread: %v; Events: %q", all, n.Events)
+	}
+}
+
+// A node without rules gets packets for a while, before its agent notices.
+func TestBusyConnectionsSurviveAReloadOfTheFirewallOnEachNode(t *testing.T) {
+	t.Parallel()
+	for name, direct := range map[string]bool{"direct server return": true, "relayed": false} {
+		l, held := newLAN(t, 3), directreturn.Hold(t)
+		for _, pods := range []string{"r", "t r", "t t r"} {
+			s := l.web(pods)
+			if direct {
+				s = l.web(strings.ReplaceAll(pods, "t", "r"))
+			}
+			s.DSR = direct
+			l.Set(s, nil)
+			for _, c := range l.Clients {
+				held.Add(c, 10).Wait()
+			}
+		}
+
+		for _, n := range l.Nodes {
+			n.Path.UpdateObstacles()
+		}
+		time.Sleep(announce.ConvergencePeriod)
+
+		for _, n := range l.Nodes {
+			netnstest.Shell(t, n.NS, "nft flush ruleset")
+			time.Sleep(time.Second)
+			_, err := n.Dataplane.DetectDrift(t.Context())
+			must(t, err)
+			n.Apply(l.Snapshot)
+			time.Sleep(announce.ConvergencePeriod)
+		}
+		held.End(name, "")
+	}
+}
+
+func TestTheBlackholeRoutesGoWithTheLastPort(t *testing.T) {
+	l := newLAN(t, 2)
+	n := l.Nodes[0]
+	const list = "ip -4 rule; ip -6 rule; ip -4 route show table all type blackhole; ip -6 route show table all type blackhole"
+	before := netnstest.Shell(t, n.NS, list)
+
+	l.Set(l.web("r r"), nil)
+	n.Path.UpdateObstacles()
+	if got := netnstest.Shell(t, n.NS, list); strings.Count(got, "blackhole") != 2 || strings.Count(got, "iif eth0") != 2 {
+		t.Errorf("with direct server return:\n%s", got)
+	}
+
+	n.Restart()
+	n.Path.UpdateObstacles()
+	if got := netnstest.Shell(t, n.NS, list); got != before {
+		t.Errorf("without ports:\n%s\nwant:\n%s", got, before)
 	}
 }

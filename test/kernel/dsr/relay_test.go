@@ -14,6 +14,7 @@ import (
 
 	"minato/internal/model"
 	"minato/test/kit/directreturn"
+	"minato/test/kit/livenesstest"
 	"minato/test/kit/netnstest"
 )
 
@@ -249,4 +250,22 @@ func TestAConnectionThatNoNodeKnowsIsReset(t *testing.T) {
 // forgetConnections is what happens after the pod has closed them while their clients were offline.
 func forgetConnections(t *testing.T, n *directreturn.Node) {
 	must(t, n.NS.Do(func() error { return netlink.ConntrackTableFlush(netlink.ConntrackTable) }))
+}
+
+// In a large cluster, the record lists no healthy node, and no node that has died without a verdict.
+func TestClientsOfAnUnlistedAnnouncerAreResetOnceItIsNotReady(t *testing.T) {
+	t.Parallel()
+	l := newLAN(t, 2)
+	l.Snapshot = livenesstest.With(l.Snapshot, model.Liveness{Self: "any", Unlisted: &model.Peer{}})
+	l.Set(l.plain("r r"), nil)
+	conn := l.Clients[0].MustDial(t)
+
+	dead := l.Announcer(directreturn.Addrs[0].Addr())
+	l.unplug(dead)
+	notReady := *dead.Node
+	notReady.Ready = false
+	l.Edit(func(e *model.Editor) { e.SetNode(&notReady) })
+	l.Set(l.plain("r r"), dead)
+
+	expectReset(t, conn)
 }

@@ -20,6 +20,7 @@ import (
 	"minato/internal/loadbalancer/announce/relay"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
+	"minato/test/kit/livenesstest"
 	"minato/test/kit/netnstest"
 )
 
@@ -66,10 +67,10 @@ func NewLAN(t testing.TB, nodes int) *LAN {
 		for i := range nodes {
 			n := l.addNode(i + 1)
 			e.SetNode(n.Node)
-			peers = append(peers, model.Peer{NodeName: n.Name, SupportsDSR: true, ElectionV2: true, SeenAllPeers: true})
+			peers = append(peers, model.Peer{NodeName: n.Name, SupportsDSR: true, SeenAllPeers: true})
 		}
 	})
-	l.Snapshot = l.Snapshot.WithPeers(peers)
+	l.Snapshot = livenesstest.WithPeers(l.Snapshot, peers)
 	return l
 }
 
@@ -151,6 +152,7 @@ func (n *Node) Apply(s *model.Snapshot) {
 	n.t.Helper()
 	s = s.ForNode(n.Node)
 	n.must(n.Relay.Withdraw(n.t.Context(), s))
+	n.Direct.Restore()
 	failed, err := n.Dataplane.Program(n.t.Context(), s)
 	_, directErr := n.Direct.Program(n.t.Context(), s)
 	n.must(errors.Join(err, directErr, n.Dataplane.Reap(n.t.Context(), s)))

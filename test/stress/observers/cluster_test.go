@@ -183,13 +183,14 @@ func (c *cluster) recordLease(lease *coordinationv1.Lease) {
 
 func nodeName(i int) string { return fmt.Sprint("node", i) }
 
+func nodeMAC(i int) net.HardwareAddr { return net.HardwareAddr{2, 0, 0, 0, 1, byte(i)} }
+
 func (c *cluster) addMachine(i int) {
 	n := &node{name: nodeName(i), addr: fmt.Sprint("172.30.1.", i+1), dir: c.t.TempDir()}
 	n.ns = c.lan.AddNode(n.name, n.addr+"/16")
 	c.nodes = append(c.nodes, n)
 
-	mac := net.HardwareAddr{2, 0, 0, 0, 1, byte(i)}
-	netnstest.Shellf(c.t, n.ns, "ip link set eth0 address %s; ip route add 10.96.0.0/12 dev eth0", mac)
+	netnstest.Shellf(c.t, n.ns, "ip link set eth0 address %s; ip route add 10.96.0.0/12 dev eth0", nodeMAC(i))
 	netnstest.ServeTCP(c.t, n.ns, n.name, n.addr+":8080")
 }
 

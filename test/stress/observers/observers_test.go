@@ -206,21 +206,21 @@ func growShrinkAndRollBack(t *testing.T, kind installation) {
 	}
 	time.Sleep(calmPeriod)
 	c.awaitOwners(owners)
-	c.wantOnlyAccused("four agents are rolled back")
+	c.wantOnlyAccused("four agents lose the key")
 
 	c.lan.Unplug(announcers[5].name)
 	time.Sleep(5 * time.Second)
 	c.lan.Plug(announcers[5].name)
 	c.awaitOwners(owners)
-	c.wantOnlyAccused("a node is cut off beside earlier agents")
+	c.wantOnlyAccused("a node is cut off beside agents without heartbeats", announcers[5])
 
 	for _, n := range announcers[:4] {
 		c.startAgent(n)
 	}
 	time.Sleep(calmPeriod)
 	c.awaitOwners(owners)
-	c.wantOnlyAccused("the four agents are upgraded")
-	c.killAndRestore("one node dies after the upgrade", owners, announcers[0])
+	c.wantOnlyAccused("the four agents get the key back")
+	c.killAndRestore("one node dies after that", owners, announcers[0])
 
 	shrink()
 	time.Sleep(5 * time.Second)

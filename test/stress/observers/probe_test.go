@@ -4,19 +4,14 @@ package observers_test
 
 import (
 	"context"
-	encoding "encoding/binary"
 	"fmt"
 	"maps"
-	"net"
-	"net/netip"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"minato/internal/sys/netns"
 	"minato/test/kit/apiservertest"
@@ -25,46 +20,19 @@ import (
 
 // announcers asks for every VIP by ARP, and returns the nodes that answer within a second.
 func (c *cluster) announcers() map[string][]*node {
-	protocol := encoding.NativeEndian.Uint16([]byte{0x08, 0x06})
-	broadcast := &unix.SockaddrLinklayer{Protocol: protocol, Halen: 6, Addr: [8]byte{255, 255, 255, 255, 255, 255}}
-	var fd int
-	c.must(c.lan.Do(func() error {
-		link, err := net.InterfaceByName("lan")
-		if err != nil {
-			return err
-		}
-		broadcast.Ifindex = link.Index
-		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, int(protocol))
-		return err
-	}))
-	defer unix.Close(fd)
-	c.must(unix.Bind(fd, broadcast))
+	var vips []string
+	for i := range numVIPs {
+		vips = append(vips, vip(i))
+	}
 
 	answers := map[string][]*node{}
-	buf := make([]byte, 128)
-	readFor := func(d time.Duration) {
-		for end := time.Now().Add(d); time.Now().Before(end); {
-			n, _, _ := unix.Recvfrom(fd, buf, unix.MSG_DONTWAIT)
-			if n < 28 {
-				time.Sleep(5 * time.Millisecond)
-				continue
-			}
-
-			isReplyFromNode := buf[7] == 2 && buf[12] == 1
-			addr := netip.AddrFrom4([4]byte(buf[14:18])).String()
-			if isReplyFromNode && !slices.Contains(answers[addr], c.nodes[buf[13]]) {
-				answers[addr] = append(answers[addr], c.nodes[buf[13]])
+	for addr, macs := range c.lan.AskARP(lanAddr, vips, time.Second) {
+		for i, n := range c.nodes {
+			if slices.Contains(macs, nodeMAC(i).String()) {
+				answers[addr] = append(answers[addr], n)
 			}
 		}
 	}
-
-	for i := range numVIPs {
-		request := slices.Concat([]byte{0, 1, 8, 0, 6, 4, 0, 1, 2, 0, 0, 0, 0, 0}, netip.MustParseAddr(lanAddr).AsSlice(),
-			make([]byte, 6), netip.MustParseAddr(vip(i)).AsSlice())
-		c.must(unix.Sendto(fd, request, 0, broadcast))
-		readFor(10 * time.Millisecond)
-	}
-	readFor(time.Second)
 	return answers
 }
 

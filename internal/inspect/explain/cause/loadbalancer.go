@@ -116,7 +116,7 @@ func (lb LoadBalancers) DiagnoseSharedAddress(
 // IsDSRStateKnown reports whether explain knows which nodes take part in direct server return for a Service. That needs
 // the agents' heartbeats. It is always true for a Service that does not use DSR.
 func (lb LoadBalancers) IsDSRStateKnown(s *model.Service) bool {
-	return !s.DSR || len(lb.Snapshot.Peers) > 0
+	return !s.DSR || lb.Snapshot.Liveness.HasStarted()
 }
 
 // assumedLANPrefixBits is the most common IPv4 prefix length. The API does not expose the nodes' real prefixes.

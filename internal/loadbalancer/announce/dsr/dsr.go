@@ -218,6 +218,38 @@ func (a *Applier) programFamily(family nfnl.Family) error {
 	return err
 }
 
+// Restore writes the last plan again if another process has removed its rules. Call it before the dataplane's Program:
+// a dataplane without these rules would give other nodes' connections to its own endpoints, which reset them.
+func (a *Applier) Restore() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if a.stopped || a.plan == nil {
+		return
+	}
+
+	a.forgetDamagedTables()
+	for family, state := range a.families {
+		if state.installedPorts == nil {
+			_ = state.syncPorts(a.plannedHops(family)) // Program tries again, and reports the error
+		}
+	}
+}
+
+// forgetDamagedTables forgets the installed ports of each damaged table, so that it is read and repaired.
+func (a *Applier) forgetDamagedTables() {
+	for _, state := range a.families {
+		if len(state.installedPorts) == 0 {
+			continue
+		}
+
+		_, intact, _ := state.checkTable() // an error here is reported later, by Program
+		if !intact {
+			state.installedPorts = nil
+		}
+	}
+}
+
 // Reap implements apply.Programmer. DSR has nothing to clean up after a port is removed.
 func (a *Applier) Reap(context.Context, *model.Snapshot) error { return nil }
 
@@ -231,10 +263,8 @@ func (a *Applier) shouldKeepInheritedRules(next *model.Snapshot) bool {
 	default:
 	}
 
-	// Start the warm-up when the previous process is gone, and the snapshot contains heartbeat states. A large cluster
-	// has none for healthy nodes.
-	heartbeatsStarted := len(next.Peers) > 0 || next.NodeCount() > model.MaxSmallClusterNodes
-	if a.cfg.PredecessorDone == nil && a.warmupStartedAt.IsZero() && heartbeatsStarted {
+	// Start the warm-up when the previous process is gone, and the snapshot tells which nodes are alive.
+	if a.cfg.PredecessorDone == nil && a.warmupStartedAt.IsZero() && next.Liveness.HasStarted() {
 		a.warmupStartedAt = time.Now()
 	}
 
@@ -416,14 +446,8 @@ func (a *Applier) DetectDrift(context.Context) (differs bool, err error) {
 	}
 
 	a.refreshLinks()
-	// If a table is damaged, forget its installed ports. That makes the next Program read the kernel and repair the table.
+	a.forgetDamagedTables()
 	for _, state := range a.families {
-		if len(state.installedPorts) > 0 {
-			_, intact, _ := state.checkTable() // an error here is reported later, by Program
-			if !intact {
-				state.installedPorts = nil
-			}
-		}
 		differs = differs || state.installedPorts == nil
 	}
 	return differs || a.linksChanged || a.obstacles != a.cfg.EgressPath.Obstacles(), nil

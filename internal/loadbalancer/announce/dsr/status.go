@@ -15,6 +15,7 @@ import (
 // findFallbackReason explains why the node cannot use DSR for an address, or returns "" if it can. The node's firewall
 // and qdiscs are checked separately, by pass.EgressPath.
 func (a *Applier) findFallbackReason(family *familyState, announcement *announce.Announcement) string {
+	_, isKnown := a.snapshot.Liveness.Peer(a.cfg.Node.Name)
 	switch {
 	case announcement.UsesBGP() && !announcement.UsesLayer2():
 		return "the IP is advertised only by BGP, where the router spreads the connections"
@@ -22,9 +23,8 @@ func (a *Applier) findFallbackReason(family *familyState, announcement *announce
 		return announcement.Reason.String()
 	case a.unsupportedErr != nil:
 		return a.unsupportedErr.Error()
-	case a.snapshot.NodeCount() > model.MaxSmallClusterNodes:
-		return fmt.Sprintf("it does not exchange heartbeats with all nodes in a cluster of more than %d nodes",
-			model.MaxSmallClusterNodes)
+	case a.snapshot.Liveness.HasStarted() && !isKnown:
+		return "not every ready agent has reported that it supports it in a cluster of this size"
 	}
 	return family.linkFallbackReason(announcement)
 }

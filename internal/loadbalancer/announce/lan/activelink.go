@@ -171,7 +171,10 @@ func (s *Speaker) answerRequests(link *activeLink, transport Transport) error {
 		}
 
 		// An ARP or NDP packet shows that its sender uses the address msg.From. That is a conflict if this node announces it.
-		s.handleClaim(link, msg.From, msg.MAC, time.Now())
+		now := time.Now()
+		if isContested := s.handleContestMessage(link, msg, now); !isContested {
+			s.handleClaim(link, msg.From, msg.MAC, now)
+		}
 
 		// Never answer an announcement, or two machines with the same address would answer each other forever.
 		isAnnouncement := msg.From == msg.Addr

@@ -35,7 +35,8 @@ func (l arpLink) Receive() (Message, error) {
 		case arpRequest:
 			return Message{Addr: packet.targetIP, From: packet.senderIP, MAC: packet.senderMAC}, ok
 		case arpReply:
-			return Message{Addr: packet.senderIP, From: packet.senderIP, MAC: packet.senderMAC}, ok
+			isAnswer := packet.targetIP != packet.senderIP
+			return Message{Addr: packet.senderIP, From: packet.senderIP, MAC: packet.senderMAC, IsAnswer: isAnswer}, ok
 		}
 		return Message{}, false
 	})

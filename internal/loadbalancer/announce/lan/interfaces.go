@@ -34,6 +34,9 @@ func (s *Speaker) nodeAddrs() []netip.Addr {
 // allowedInterfaces returns the names of the interfaces to which the L2Advertisements restrict an address, or nil if
 // all are allowed. The caller must hold s.mu.
 func (s *Speaker) allowedInterfaces(addr netip.Addr) []string {
+	if c := s.contests[addr]; c != nil {
+		return c.interfaces // the plan has those of the announcing node, which may be another
+	}
 	if planned := s.plan.Lookup(addr); planned != nil {
 		return planned.Interfaces
 	}
@@ -73,6 +76,11 @@ func (s *Speaker) filterLinks(keep func(*activeLink) bool) []*activeLink {
 func (s *Speaker) shouldAnswerOn(link *activeLink, request Message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	// The address's next node may be asking whether it is free.
+	if request.From.IsUnspecified() && !s.holds(request.Addr) {
+		return false
+	}
 
 	announcing := s.linksForAddr(request.Addr)
 	if slices.Contains(announcing, link) {
@@ -143,7 +151,7 @@ func (s *Speaker) downInterface(addr netip.Addr) string {
 func (s *Speaker) noLinkMessage(addr netip.Addr) string {
 	if down := s.downInterface(addr); down != "" {
 		return fmt.Sprintf("node %s is chosen to announce %s, but its link %s has no carrier; check the cable. The address "+
-			"moves only if another node can serve it, and all agents are up to date and send heartbeats",
+			"moves only if another node can serve it, and all agents send heartbeats",
 			s.cfg.Node, addr, down)
 	}
 

@@ -7,14 +7,14 @@
 //
 // A Speaker is an apply.Publisher: it stops answering in the withdraw phase, and starts once the dataplane is ready. It
 // only carries out the plan of package announce. When another machine uses one of the addresses, the Speaker reports
-// the conflict and announces the address again (RFC 5227, 2.4 c), but does not give it up.
+// the conflict and announces the address again (RFC 5227, 2.4 c), but does not give it up. The exception is an agent
+// that has lost contact with the others; see contest.go.
 //
 // The Speaker is independent of the protocol. It uses one Transport per interface: an arpLink or an ndpLink.
 package lan
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -79,6 +79,9 @@ type Config struct {
 	// MayHaveFailedOver, if set, reports whether other nodes may have taken over this node's addresses; see
 	// heartbeat.Heartbeat.MayHaveFailedOver.
 	MayHaveFailedOver func() bool
+	// Correct, if set, adds a finding about an address to the model.Liveness of later snapshots. It must not call the
+	// Speaker.
+	Correct func(netip.Addr, model.Correction)
 
 	Log *slog.Logger
 }
@@ -103,6 +106,8 @@ type Message struct {
 	Addr netip.Addr
 	From netip.Addr // the sender's IP address; unspecified in a probe, which asks whether Addr is free
 	MAC  MAC        // the sender's MAC address
+	// IsAnswer is true for an announcement that only answers a request, and so moves no other machine to the sender.
+	IsAnswer bool
 }
 
 // Speaker announces the addresses of one IP family on the LAN. Its methods are safe for concurrent use.
@@ -115,7 +120,9 @@ type Speaker struct {
 	pendingAddrs       map[netip.Addr]bool // addresses that are planned for this node, but wait for Publish
 	lastPublishedPeers []model.Peer        // the heartbeat states in the last published snapshot
 	addrs              map[netip.Addr]*addrState
-	nextDueAt          time.Time // no announcement is due before this time
+	contests           map[netip.Addr]*contest // nil unless the agent is in doubt
+	probedAt           time.Time               // when the contests could last send probes
+	nextDueAt          time.Time               // no announcement is due before this time
 	activeLinks        []*activeLink
 	linkStates         model.LANInterfaces // all interfaces, including those that are down
 	linksListed        bool                // the interfaces have been listed at least once
@@ -227,6 +234,8 @@ func (s *Speaker) updatePlan(next *model.Snapshot) {
 		}
 	})
 
+	s.updateContests(plan)
+
 	// Store the plan last: if the code above panics, the next call then sees the same changes again.
 	s.plan = plan
 }
@@ -288,28 +297,33 @@ func (s *Speaker) activatePendingAddrs(next *model.Snapshot,
 
 	// A changed heartbeat state may mean that a network partition has ended. Machines on the other side have missed
 	// announcements, so repeat them.
-	if !slices.Equal(s.lastPublishedPeers, next.Peers) {
-		s.lastPublishedPeers = next.Peers
+	if !slices.Equal(s.lastPublishedPeers, next.Liveness.Peers) {
+		s.lastPublishedPeers = next.Liveness.Peers
 		s.reannounceAll()
 	}
 
 	isProgrammed := func(name model.ServiceName) bool { return !held(name) }
 	for addr := range s.pendingAddrs {
-		services := s.plan.Lookup(addr).Services
-		if !slices.ContainsFunc(services, isProgrammed) {
-			continue
+		hasRules := slices.ContainsFunc(s.plan.Lookup(addr).Services, isProgrammed)
+		if c := s.contests[addr]; c != nil {
+			c.isProgrammed = hasRules // the contest activates the address, after an unanswered probe
+		} else if hasRules {
+			s.activate(addr)
 		}
-
-		delete(s.pendingAddrs, addr)
-		s.addrs[addr] = &addrState{}
-		s.nextDueAt = time.Time{}
-		s.cfg.Log.Info("announcing a load balancer address", "address", addr, "services", services)
 	}
 
 	if len(s.addrs) == 0 {
 		return false, nil // without addresses, no interface is needed
 	}
 	return true, s.checkLinks()
+}
+
+// activate starts to announce a pending address. The caller must hold s.mu.
+func (s *Speaker) activate(addr netip.Addr) {
+	delete(s.pendingAddrs, addr)
+	s.addrs[addr] = &addrState{}
+	s.nextDueAt = time.Time{}
+	s.cfg.Log.Info("announcing a load balancer address", "address", addr, "services", s.plan.Lookup(addr).Services)
 }
 
 // IsAnnounced reports whether the Speaker currently answers requests for the address. It pauses for a second after
@@ -339,11 +353,10 @@ func (s *Speaker) isPlanStale() bool {
 		return false
 	}
 
-	// The plan is stale if it still lists this node as healthy, although the heartbeats say that it no longer is.
-	plannedAsHealthy := slices.ContainsFunc(s.plan.Snapshot().Peers, func(peer model.Peer) bool {
-		return peer.NodeName == s.cfg.Node && peer.State == model.PeerHealthy
-	})
-	return plannedAsHealthy && s.cfg.MayHaveFailedOver()
+	// The plan is stale if it still trusts this node, although the heartbeats no longer do.
+	record := s.plan.Snapshot().Liveness
+	self, _ := record.Peer(s.cfg.Node)
+	return record.HasStarted() && !record.InDoubt() && self.State == model.PeerHealthy && s.cfg.MayHaveFailedOver()
 }
 
 // SetMuted mutes or unmutes the Speaker. A muted Speaker stops sending without withdrawing anything, as if the process
@@ -357,6 +370,7 @@ func (s *Speaker) SetMuted(muted bool) {
 		s.plan = &announce.Plan{} // so that the next Publish treats every address as new
 		clear(s.addrs)
 		clear(s.pendingAddrs)
+		s.contests = nil
 	}
 }
 
@@ -388,53 +402,34 @@ func (s *Speaker) announceLoop(ctx context.Context) {
 	}
 }
 
-// announceDueAddrs announces the addresses that are due, and returns the time until the next one is. An interface that
-// fails is reopened. An error is returned only if sending has failed on every interface. The caller must hold
-// s.announceMu.
+// announceDueAddrs sends the announcements and probes that are due, and returns the time until the next one is. An
+// error is returned only if sending has failed on every interface. The caller must hold s.announceMu.
 func (s *Speaker) announceDueAddrs() (wait time.Duration, err error) {
-	addrsByLink, wait := s.takeDueAddrs(time.Now())
+	now := time.Now()
+	out := outbox{}
 
-	anySucceeded := false
-	for transport, addrs := range addrsByLink {
-		if linkErr := announceAll(transport, addrs); linkErr != nil {
-			transport.closeWithError(linkErr)
-			err = errors.Join(err, linkErr)
-		} else {
-			anySucceeded = true
-		}
-	}
-
-	if anySucceeded {
-		return wait, nil
-	}
-	return wait, err
-}
-
-// announceAll announces the addresses on one link, and stops at the first error.
-func announceAll(transport *linkTransport, addrs []netip.Addr) error {
-	for _, addr := range addrs {
-		if err := transport.Announce(addr); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// takeDueAddrs returns the addresses that are due on each link, and schedules their next announcements. It also removes
-// the addresses whose handover has ended. wait is the time until the next address is due.
-func (s *Speaker) takeDueAddrs(now time.Time) (addrsByLink map[*linkTransport][]netip.Addr, wait time.Duration) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
+	wait = s.takeDueAddrs(now, out)
+	if len(s.contests) > 0 {
+		s.runContests(now, out)
+		wait = min(wait, contestTick)
+	}
+	s.mu.Unlock()
 
+	return wait, out.send()
+}
+
+// takeDueAddrs adds the announcements that are due to out, and schedules the next ones. It also removes the addresses
+// whose handover has ended. It returns the time until the next address is due. The caller must hold s.mu.
+func (s *Speaker) takeDueAddrs(now time.Time, out outbox) (wait time.Duration) {
 	if now.Before(s.nextDueAt) {
-		return nil, s.nextDueAt.Sub(now)
+		return s.nextDueAt.Sub(now)
 	}
 	if s.isPlanStale() {
 		// Do not announce by an outdated plan. A new plan will arrive soon, so check again shortly.
-		return nil, minRetryDelay
+		return minRetryDelay
 	}
 
-	addrsByLink = map[*linkTransport][]netip.Addr{}
 	s.nextDueAt = now.Add(slowAnnounceInterval)
 	for addr, state := range s.addrs {
 		// An address that has moved to another node is no longer announced, although requests for it are still answered.
@@ -445,13 +440,12 @@ func (s *Speaker) takeDueAddrs(now time.Time) (addrsByLink map[*linkTransport][]
 			continue
 		}
 
+		if s.contests[addr] != nil {
+			continue // the contest announces it
+		}
+
 		if !state.announceAt.After(now) {
-			links := s.selectLinksAndWarn(addr, state)
-			for _, link := range links {
-				if link.transport != nil {
-					addrsByLink[link.transport] = append(addrsByLink[link.transport], addr)
-				}
-			}
+			out.addAnnouncement(s.selectLinksAndWarn(addr, state), addr)
 			state.scheduleNext(now)
 		}
 
@@ -459,5 +453,5 @@ func (s *Speaker) takeDueAddrs(now time.Time) (addrsByLink map[*linkTransport][]
 			s.nextDueAt = state.announceAt
 		}
 	}
-	return addrsByLink, s.nextDueAt.Sub(now)
+	return s.nextDueAt.Sub(now)
 }

@@ -14,6 +14,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/sys/netns"
+	"minato/test/kit/livenesstest"
 )
 
 // start runs a Speaker on a fake link until the bubble's test ends.
@@ -85,7 +86,7 @@ func TestAfterAStallNothingIsAnnouncedUntilThePlanKnowsOfIt(t *testing.T) {
 		w := newFakeLink()
 		s := startWith(t, on(w), Config{MayHaveFailedOver: unfit.Load})
 		apply := func(own model.PeerState) {
-			Apply(t, s, World(vip, "web").WithPeers([]model.Peer{{NodeName: "node1", State: own}}), Nobody)
+			Apply(t, s, livenesstest.WithPeers(World(vip, "web"), []model.Peer{{NodeName: "node1", State: own}}), Nobody)
 			synctest.Wait()
 		}
 		apply(model.PeerHealthy)
@@ -308,7 +309,7 @@ func TestAChangeOfPeersIsToldToEverybody(t *testing.T) {
 		synctest.Sleep(20 * time.Second)
 		w.take()
 		began := time.Now()
-		healed := World(vip, "web").WithPeers([]model.Peer{{NodeName: "node2"}})
+		healed := livenesstest.WithPeers(World(vip, "web"), []model.Peer{{NodeName: "node2"}})
 		Apply(t, s, healed, Nobody)
 		Apply(t, s, healed, Nobody)
 		synctest.Sleep(time.Second)

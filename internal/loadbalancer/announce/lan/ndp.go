@@ -54,39 +54,37 @@ func (l *ndpLink) Receive() (Message, error) {
 	})
 }
 
-// Answer sends a neighbor advertisement to the sender of a request. If the sender has no address yet, the advertisement
-// is multicast (RFC 4861, 7.2.4).
+// Answer sends a neighbor advertisement to the sender of a request.
 func (l *ndpLink) Answer(request Message) error {
+	to := request.MAC
 	if request.From.IsUnspecified() {
-		return l.advertiseToAll(request.Addr)
+		to = multicastMAC(allNodesGroup)
 	}
-	return l.Send(request.MAC, newNDPAdvertisement(request.Addr, l.sourceAddr, request.From, l.MAC))
+	return l.Send(to, newNDPAnswer(request, l.sourceAddr, l.MAC))
 }
 
-// Announce advertises the address to all machines, and probes for another machine that has it (RFC 4862, 5.4). It first
-// joins the address's multicast group; otherwise neither the interface nor a switch with MLD snooping would deliver
-// solicitations for it.
+// Announce advertises the address to all machines, and probes for another machine that has it (RFC 4862, 5.4).
 func (l *ndpLink) Announce(addr netip.Addr) error {
 	if err := l.joinGroup(solicitedNodeGroup(addr)); err != nil {
 		return err
 	}
-	return errors.Join(l.advertiseToAll(addr), l.Probe(addr))
+
+	packet := newNDPAdvertisement(addr, l.sourceAddr, allNodesGroup, l.MAC, flagOverride)
+	return errors.Join(l.Send(multicastMAC(allNodesGroup), packet), l.Probe(addr))
 }
 
-// advertiseToAll multicasts a neighbor advertisement for addr to all machines on the link.
-func (l *ndpLink) advertiseToAll(addr netip.Addr) error {
-	packet := newNDPAdvertisement(addr, l.sourceAddr, allNodesGroup, l.MAC)
-	return l.Send(multicastMAC(allNodesGroup), packet)
-}
-
-// Probe sends a neighbor solicitation with an unspecified source address.
+// Probe sends a neighbor solicitation with an unspecified source address. It first joins the address's multicast group,
+// to hear the probes of other nodes.
 func (l *ndpLink) Probe(addr netip.Addr) error {
 	group := solicitedNodeGroup(addr)
+	if err := l.joinGroup(group); err != nil {
+		return err
+	}
 	return l.Send(multicastMAC(group), newNDPProbe(addr))
 }
 
-// joinGroup joins a multicast group, unless the interface is already a member. Groups are left only by Close, because
-// solicitations for an address that has moved away are harmless.
+// joinGroup joins a multicast group; otherwise neither the interface nor a switch with MLD snooping would deliver its
+// solicitations. Groups are left only by Close, because solicitations for an address that has moved away are harmless.
 func (l *ndpLink) joinGroup(group netip.Addr) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -222,6 +220,7 @@ func parseNDP(b []byte) (msg Message, ok bool) {
 	// An advertisement becomes a Message whose From equals Addr. It is useless without a MAC address.
 	if isAdvertisement {
 		msg.From = msg.Addr
+		msg.IsAnswer = b[offsetFlags]&(flagSolicited|flagOverride) != flagOverride
 		if msg.MAC == (MAC{}) {
 			return msg, false
 		}
@@ -252,18 +251,22 @@ func parseLinkAddrOption(options []byte, optionType byte) (mac MAC, ok bool) {
 	return mac, true
 }
 
+// newNDPAnswer builds the answer to a request. It overrides what the sender knows, because addresses move between
+// nodes. The answer to a probe is multicast (RFC 4861, 7.2.4), so it must not.
+func newNDPAnswer(request Message, from netip.Addr, mac MAC) []byte {
+	if request.From.IsUnspecified() {
+		return newNDPAdvertisement(request.Addr, from, allNodesGroup, mac, 0)
+	}
+	return newNDPAdvertisement(request.Addr, from, request.From, mac, flagSolicited|flagOverride)
+}
+
 // newNDPAdvertisement builds a neighbor advertisement which says that addr is at mac. from is the node's own address,
-// and to is either a machine that has asked or a multicast group. The Override flag is always set, because addresses
-// move between nodes.
-func newNDPAdvertisement(addr, from, to netip.Addr, mac MAC) []byte {
+// and to is either a machine that has asked or a multicast group.
+func newNDPAdvertisement(addr, from, to netip.Addr, mac MAC, flags byte) []byte {
 	b := make([]byte, advertisementLen)
 	putNDPHeader(b, typeAdvertisement, to, addr)
 	copy(b[offsetSource:offsetDestination], from.AsSlice())
-
-	b[offsetFlags] = flagOverride
-	if !to.IsMulticast() {
-		b[offsetFlags] |= flagSolicited
-	}
+	b[offsetFlags] = flags
 
 	option := b[solicitationLen:]
 	option[0] = optTargetLinkAddr

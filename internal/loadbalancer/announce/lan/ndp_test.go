@@ -59,7 +59,7 @@ func TestWhatRFC4861SaysToDiscardIs(t *testing.T) {
 }
 
 func TestAnAnswerIsSolicitedAndOverrides(t *testing.T) {
-	b := newNDPAdvertisement(vip6, node6, client6, own)
+	b := newNDPAnswer(Message{Addr: vip6, From: client6}, node6, own)
 	if icmpv6Checksum(b) != 0 || b[40] != typeAdvertisement || b[44] != flagSolicited|flagOverride || b[7] != 255 {
 		t.Errorf("sent %x", b)
 	}
@@ -68,9 +68,10 @@ func TestAnAnswerIsSolicitedAndOverrides(t *testing.T) {
 	}
 }
 
-func TestWhatIsToldToEverybodyIsNotSolicited(t *testing.T) {
-	if b := newNDPAdvertisement(vip6, node6, allNodesGroup, own); b[44] != flagOverride {
-		t.Errorf("flags %x", b[44])
+func TestAnAnswerToAProbeMovesNoOtherMachine(t *testing.T) {
+	b := newNDPAnswer(Message{Addr: vip6, From: netip.IPv6Unspecified()}, node6, own)
+	if q, _ := parseNDP(b); b[44] != 0 || !bytes.Equal(b[24:40], allNodesGroup.AsSlice()) || !q.IsAnswer {
+		t.Errorf("sent %x, which is read as %+v", b, q)
 	}
 }
 
@@ -85,7 +86,7 @@ func TestGroupsAreThoseOfRFC4291(t *testing.T) {
 }
 
 func TestAnAdvertisementIsAClaim(t *testing.T) {
-	q, ok := parseNDP(newNDPAdvertisement(vip6, node6, allNodesGroup, MAC{2, 0, 0, 0, 0, 7}))
+	q, ok := parseNDP(newNDPAdvertisement(vip6, node6, allNodesGroup, MAC{2, 0, 0, 0, 0, 7}, flagOverride))
 	if want := (Message{Addr: vip6, From: vip6, MAC: MAC{2, 0, 0, 0, 0, 7}}); !ok || q != want {
 		t.Errorf("read as %+v (%t), want %+v", q, ok, want)
 	}
@@ -100,7 +101,7 @@ func TestAProbeAsksAsNobody(t *testing.T) {
 
 func FuzzParseNDP(f *testing.F) {
 	f.Add([]byte{})
-	f.Add(newNDPAdvertisement(vip6, vip6, allNodesGroup, MAC{1}))
+	f.Add(newNDPAdvertisement(vip6, vip6, allNodesGroup, MAC{1}, flagOverride))
 	f.Add(solicit(vip6))
 	f.Add(solicit(vip6)[:solicitationLen])
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -8,13 +8,14 @@
 //   - It keeps its receive timestamp, which the fq qdisc mistakes for a departure time (qdisc.go).
 //   - It traverses the OUTPUT hook, and conntrack does not track it (firewall.go).
 //
-// An EgressPath works around the first problem and detects the second. It does so only while the node passes packets
-// on.
+// An EgressPath works around the first problem and detects the second. It also keeps a node without rules from
+// routing passed packets (blackhole.go). It does all this only while the node passes packets on.
 package pass
 
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"net/netip"
@@ -78,8 +79,9 @@ type EgressPath struct {
 	conn           *nfnl.Conn
 	checkRequested wake.Signal
 
-	checkMu     sync.Mutex // serializes checks and guards portSources
-	portSources []func() []netip.AddrPort
+	checkMu            sync.Mutex // serializes checks and guards the next two fields
+	portSources        []func() []netip.AddrPort
+	blackholesByFamily map[bool]*blackholes // true is IPv6
 
 	mu         sync.Mutex // guards the fields below
 	isDSRReady bool       // AdvertiseDSRSupport has been called
@@ -96,15 +98,22 @@ func New(cfg Config) (*EgressPath, error) {
 	if cfg.Commit == nil {
 		cfg.Commit = conn.Commit
 	}
-	return &EgressPath{cfg: cfg, netns: ns, conn: conn, checkRequested: wake.New(), obstacles: &Obstacles{}}, nil
+	return &EgressPath{
+		cfg:                cfg,
+		netns:              ns,
+		conn:               conn,
+		checkRequested:     wake.New(),
+		blackholesByFamily: map[bool]*blackholes{false: newBlackholes(false), true: newBlackholes(true)},
+		obstacles:          &Obstacles{},
+	}, nil
 }
 
 // Close closes the netlink connection. The rules stay in the kernel, so that open connections keep working.
 func (p *EgressPath) Close() error { return p.conn.Close() }
 
-// RemoveRules deletes the nftables rules that any EgressPath has installed in the namespace.
+// RemoveRules deletes the nftables rules and routes that any EgressPath has installed in the namespace.
 func RemoveRules(ns netns.NS, commit func(*nfnl.Batch) error) error {
-	return nfnl.RemoveTables(ns, tableName, commit)
+	return errors.Join(nfnl.RemoveTables(ns, tableName, commit), removeBlackholes(ns))
 }
 
 // AddPortSource registers a function that lists the TCP ports to check. The list must include ports that are currently
@@ -197,7 +206,7 @@ func (p *EgressPath) UpdateObstacles() (inUse bool) {
 	if len(ports) == 0 {
 		p.setObstacles(&Obstacles{})
 		if err := RemoveRules(p.netns, p.cfg.Commit); err != nil {
-			p.cfg.Log.Warn("cannot remove the nftables table "+tableName, "error", err)
+			p.cfg.Log.Warn("cannot remove the rules for passing packets to other nodes", "error", err)
 		}
 		return false
 	}
@@ -218,6 +227,10 @@ func (p *EgressPath) findObstacles(allPorts []netip.AddrPort) (*Obstacles, error
 	links, err := lan.ListLinks(p.netns, p.cfg.Node.Addrs)
 	if err != nil {
 		return nil, err
+	}
+
+	if err := p.updateBlackholes(allPorts, links); err != nil {
+		p.cfg.Log.Warn("a reload of the firewall may reset the connections that other nodes pass on", "error", err)
 	}
 
 	obstacles := &Obstacles{byPort: map[portKey]string{}}

@@ -65,12 +65,14 @@ func (h announcerHistory) withAnnouncer(announcer string) announcerHistory {
 // relayOrder returns the nodes in the order in which they are tried for a connection. The current announcer stays
 // first. Nodes whose agent is not healthy come later, because their relay rules may be outdated. Nodes that may be dead
 // come last, because a dead node would not relay packets to the nodes after it.
-func (h announcerHistory) relayOrder(peers []model.Peer, suspects suspectNodes) []string {
+func (h announcerHistory) relayOrder(record model.Liveness, suspects suspectNodes) []string {
 	penalty := func(node string) int {
 		if _, isSuspect := suspects[node]; isSuspect {
 			return 3
 		}
-		switch peerState(peers, node) {
+
+		peer, _ := record.Peer(node)
+		switch peer.State {
 		case model.PeerStopped:
 			return 2
 		case model.PeerNew, model.PeerPartitioned:
@@ -84,47 +86,27 @@ func (h announcerHistory) relayOrder(peers []model.Peer, suspects suspectNodes) 
 	return order
 }
 
-// peerState returns the heartbeat state of a node. A node that has never sent a heartbeat counts as healthy.
-func peerState(peers []model.Peer, node string) model.PeerState {
-	for _, peer := range peers {
-		if peer.NodeName == node {
-			return peer.State
-		}
-	}
-	return model.PeerHealthy
-}
-
 // historyFromElements restores the list of an address's announcers from the set elements that the previous process has
-// left. self is the name of this node.
-func historyFromElements(elements []element, self string, nodesByAddr map[netip.Addr]string) announcerHistory {
+// left.
+func historyFromElements(elements []element, nodesByAddr map[netip.Addr]string) announcerHistory {
 	stored := make(announcerHistory, maxAnnouncerHistory)
-	var legacy announcerHistory // earlier releases stored only the last move
 	for _, e := range elements {
-		switch {
-		case e.setName == historyMap && e.portOrIndex < maxAnnouncerHistory:
+		if e.setName == historyMap && e.portOrIndex < maxAnnouncerHistory {
 			stored[e.portOrIndex] = nodesByAddr[e.nodeAddr]
-		case e.setName == nextNodeMap:
-			legacy = announcerHistory{self, nodesByAddr[e.nodeAddr]}
-		case e.setName == udpAnnouncerMap:
-			legacy = announcerHistory{nodesByAddr[e.nodeAddr], self}
 		}
 	}
 
 	// Remove the unused slots, and the nodes that no longer exist.
-	stored = slices.DeleteFunc(stored, func(name string) bool { return name == "" })
-	if len(stored) == 0 {
-		return legacy
-	}
-	return stored
+	return slices.DeleteFunc(stored, func(name string) bool { return name == "" })
 }
 
 // suspectNodes lists the other nodes that may be dead, each with the time when this was first noticed.
 type suspectNodes map[string]time.Time
 
-// recompute returns the nodes that may be dead according to the snapshot. expired lists the nodes of s that have been
+// recompute returns the earlier and current announcers that may be dead. expired lists the nodes of s that have been
 // suspect for at least model.StallGracePeriod. These may have rebooted and lost their connections, even if they send
 // heartbeats again.
-func (s suspectNodes) recompute(snapshot *model.Snapshot, self string,
+func (s suspectNodes) recompute(snapshot *model.Snapshot, self string, moved map[netip.Addr]*movedAddress,
 	now time.Time) (suspects suspectNodes, expired []string) {
 	for node, since := range s {
 		if now.Sub(since) >= model.StallGracePeriod {
@@ -133,27 +115,14 @@ func (s suspectNodes) recompute(snapshot *model.Snapshot, self string,
 	}
 
 	suspects = suspectNodes{}
-	addSuspect := func(node string) {
-		if node != self {
-			// A node that was suspect before keeps its original time.
-			suspects[node] = cmp.Or(s[node], now)
-		}
-	}
-
-	isPeer := map[string]bool{}
-	for _, peer := range snapshot.Peers {
-		isPeer[peer.NodeName] = true
-		if peer.State == model.PeerDead || peer.State == model.PeerPartitioned {
-			addSuspect(peer.NodeName)
-		}
-	}
-
-	// A node that died before this process started has never sent it a heartbeat. Recognize such a node by its NotReady
-	// condition, provided that heartbeats arrive from other nodes.
-	if len(snapshot.Peers) > 1 {
-		for node := range snapshot.Nodes() {
-			if !node.Ready && !isPeer[node.Name] {
-				addSuspect(node.Name)
+	for _, m := range moved {
+		for _, name := range m.history {
+			node := snapshot.NodeByName(name)
+			if node == nil || name == self {
+				continue
+			}
+			if since, mayBeDead := snapshot.Liveness.MayBeDead(node); mayBeDead {
+				suspects[name] = cmp.Or(s[name], since, now)
 			}
 		}
 	}

@@ -133,6 +133,12 @@ func (r *Relay) Withdraw(_ context.Context, next *model.Snapshot) error {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
+	// The dataplane may be about to repair itself, and must not get relayed connections. DetectDrift reports an error.
+	if lacksRules, _ := r.tables.lacksRules(); lacksRules {
+		r.startRepair()
+	}
+
 	r.planChanges(next)
 	r.commitChanges()
 	return nil
@@ -153,12 +159,22 @@ func (r *Relay) DetectDrift(context.Context) (differs bool, err error) {
 		return true, nil // the last attempt has failed
 	}
 
-	r.isRepairing, err = r.tables.isDamaged(r.now())
-	if r.isRepairing {
-		r.cfg.Log.Warn("another process has changed an nftables table; restoring it", "table", tableName)
-		r.tables.resync()
+	r.isRepairing = false
+	isDamaged, err := r.tables.lacksRules()
+	if err == nil && !isDamaged {
+		isDamaged, err = r.tables.lacksElements(r.now())
 	}
-	return r.isRepairing, err
+	if isDamaged {
+		r.startRepair()
+	}
+	return isDamaged, err
+}
+
+// startRepair makes the next commit restore the tables.
+func (r *Relay) startRepair() {
+	r.cfg.Log.Warn("another process has changed an nftables table; restoring it", "table", tableName)
+	r.isRepairing = true
+	r.tables.resync()
 }
 
 // planChanges detects the addresses that have moved, and replans those that the snapshot affects.
@@ -190,7 +206,7 @@ func (r *Relay) planChanges(next *model.Snapshot) {
 	// A change of nodes, firewalls or qdiscs can affect every moved address.
 	var expiredNodes []string
 	if plan.NodesChanged() || obstacles != r.obstacles {
-		r.suspectNodes, expiredNodes = r.suspectNodes.recompute(next, r.cfg.Node, r.now())
+		r.suspectNodes, expiredNodes = r.suspectNodes.recompute(next, r.cfg.Node, r.movedAddrs, r.now())
 		for addr := range r.movedAddrs {
 			changed[addr] = true
 		}
@@ -236,7 +252,7 @@ func (r *Relay) restoreHistories(snapshot *model.Snapshot) {
 	}
 
 	for addr, elements := range r.tables.installedElements {
-		r.movedAddrs[addr] = &movedAddress{history: historyFromElements(elements, r.cfg.Node, nodesByAddr)}
+		r.movedAddrs[addr] = &movedAddress{history: historyFromElements(elements, nodesByAddr)}
 	}
 }
 
@@ -274,7 +290,7 @@ func (r *Relay) planAddress(snapshot *model.Snapshot, addr netip.Addr, announcem
 	r.cfg.EgressPath.RequestCheck()
 
 	// After a change of the order, give the other nodes time to compute the same order before any connection is reset.
-	order := moved.history.relayOrder(snapshot.Peers, r.suspectNodes)
+	order := moved.history.relayOrder(snapshot.Liveness, r.suspectNodes)
 	if !slices.Equal(order, moved.relayOrder) {
 		moved.relayOrder = order
 		moved.convergedAt = r.now().Add(r.suspectNodes.convergencePeriod(order))

@@ -17,6 +17,7 @@ import (
 	"minato/internal/loadbalancer/announce/pass"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
+	"minato/test/kit/livenesstest"
 	"minato/test/kit/netnstest"
 )
 
@@ -57,7 +58,7 @@ func (l link) announcedBy(name string, node1 model.PeerState) *model.Snapshot {
 	if l.vip.Is6() {
 		endpoint.Addr = netip.MustParseAddrPort("[fd00::1]:80")
 	}
-	return model.EmptySnapshot().Edit(func(e *model.Editor) {
+	return livenesstest.WithPeers(model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetComplete()
 		e.SetLoadBalancing(&model.LoadBalancing{Pools: []model.Pool{{Name: "default",
 			Ranges: []model.AddrRange{{First: l.vip, Last: l.vip}}}}})
@@ -73,7 +74,8 @@ func (l link) announcedBy(name string, node1 model.PeerState) *model.Snapshot {
 				netip.MustParseAddr(fmt.Sprint("192.0.2.1", i+1)), netip.MustParseAddr(fmt.Sprint("2001:db8::1", i+1)),
 			}})
 		}
-	}).WithPeers([]model.Peer{{NodeName: "node1", State: node1}, {NodeName: "node2"}})
+	}), []model.Peer{{NodeName: "node1", State: node1}, {NodeName: "node2"}})
+
 }
 
 // echo serves the address on node1: each line is sent back.
@@ -286,14 +288,7 @@ func TestNothingIsRelayedToADeletedNode(t *testing.T) {
 	}
 }
 
-// tableOfC9e19091 is what that release leaves on node2 after the address has come from node1, without its rules.
-const tableOfC9e19091 = `table ip minato-relay {
-	map before { type ipv4_addr : ipv4_addr; elements = { 192.0.2.200 : 192.0.2.11 }; }
-	map now { type ipv4_addr : ipv4_addr; }
-	chain prerouting { type filter hook prerouting priority mangle; }
-}`
-
-func TestTheTableOfTheLastReleaseIsAdoptedAndAFlushedOneRestored(t *testing.T) {
+func TestTheTableOfTheLastProcessIsAdoptedAndAFlushedOneRestored(t *testing.T) {
 	l := newLink(t, "192.0.2.200")
 	l.echo(t)
 	l.to(t, l.node1)
@@ -304,14 +299,17 @@ func TestTheTableOfTheLastReleaseIsAdoptedAndAFlushedOneRestored(t *testing.T) {
 	defer c.Close()
 	l.to(t, l.node2)
 
-	netnstest.Run(t, l.node2, "nft", tableOfC9e19091)
+	last := l.relay(t)
+	apply(t, last, l.announcedBy("node1", model.PeerHealthy))
+	apply(t, last, l.announcedBy("node2", model.PeerHealthy))
+
 	r := l.relay(t)
 	apply(t, r, l.announcedBy("node2", model.PeerHealthy))
 	ask(t, c, "after the upgrade")
 
 	netnstest.Run(t, l.node2, "nft", "flush ruleset")
-	apply(t, r, l.announcedBy("node2", model.PeerDead))
-	ask(t, c, "after the next change")
+	apply(t, r, l.announcedBy("node2", model.PeerHealthy))
+	ask(t, c, "after a change that does not affect the relay")
 }
 
 func expectDrift(t *testing.T, r *Relay, event string, want bool) {

@@ -53,9 +53,6 @@ const (
 	// hopCountForReturn is set when a packet is sent back to the announcer to be reset. It arrives with hop count 1, which
 	// is too low to be relayed or sent back again.
 	hopCountForReturn = 0b0010
-	// hopsExhaustedMark matches the TTLs 136 to 143, which result when agents of older releases keep relaying a packet
-	// that has no hops left. Such a packet would otherwise look as if it came from a client, and could loop forever.
-	hopsExhaustedMark = 0b1000_1000
 )
 
 // installTable adds the table of an IP family to a batch, with its sets, chains and rules. If the table already exists,
@@ -161,8 +158,7 @@ func buildRules(family nfnl.Family, linkName string) []nfnl.Rule {
 	forbidReset := ttl.SetBits(noResetBit, noResetBit)
 	resetForbidden := ttl.Compare(noResetBit, nfnl.NotEqual, 0)
 
-	// Drop a TCP segment that has run out of hops, and start counting the hops of a segment from a client.
-	add("segments", "used up by older agents", ttl.Compare(^byte(hopCountMask), nfnl.Equal, hopsExhaustedMark), drop)
+	// Start counting the hops of a segment from a client.
 	add("segments", "from the client", markIfFromClient)
 
 	// Forbid a reset if the packet may only be outside the TCP window, or if nodes may still disagree on the relay order.

@@ -57,7 +57,7 @@ func (t *tables) readKernel() {
 
 	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		for _, set := range allSets() {
-			_ = t.readSet(family, set) // the table may be missing, or come from an earlier release with fewer sets
+			_ = t.readSet(family, set) // the table may be missing
 		}
 	}
 }
@@ -105,9 +105,9 @@ func (t *tables) setDesired(addr netip.Addr, want []element) {
 
 func (t *tables) discardPending() { t.pendingElements = map[netip.Addr][]element{} }
 
-// isDamaged reports whether another process has changed what this process has written: the number of rules in a chain,
-// or the elements of a set. Other chains do not count, because a repair would leave them as they are.
-func (t *tables) isDamaged(now time.Time) (bool, error) {
+// lacksRules reports whether another process has changed the number of rules in a chain that this process has written.
+// Other chains do not count, because a repair would leave them as they are.
+func (t *tables) lacksRules() (bool, error) {
 	for family, linkName := range t.linkNameInRules {
 		installed, err := t.conn.Rules(family, tableName, "")
 		if err != nil {
@@ -121,7 +121,7 @@ func (t *tables) isDamaged(now time.Time) (bool, error) {
 			}
 		}
 	}
-	return t.lacksElements(now)
+	return false, nil
 }
 
 // expiryTolerance is how much earlier than planned an element may expire, because the kernel's clock is coarse.
