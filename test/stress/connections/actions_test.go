@@ -55,7 +55,11 @@ func round(t *testing.T, seed uint64, previousAgent string, hasTime func() bool)
 
 	var actions []func()
 	for range decksPerRound {
-		deck := []func(){w.rollOut, w.scale, w.stall, w.stall, w.killNode, w.moveAddresses, w.replaceAgents}
+		deck := []func(){w.rollOut, w.scale, w.stall, w.stall, w.killNode, w.moveAddresses, w.replaceAgents,
+			w.flushRules, w.blockHeartbeats}
+		if !testing.Short() { // each takes a minute
+			deck = append(deck, w.cutAPI, w.growAndShrink)
+		}
 		w.random.Shuffle(len(deck), func(i, j int) { deck[i], deck[j] = deck[j], deck[i] })
 		actions = append(actions, deck...)
 	}

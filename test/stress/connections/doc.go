@@ -2,9 +2,10 @@
 //
 // Four nodes run minato-agent in network namespaces on one LAN. The API, the pods and Kubernetes' controllers are
 // imitated. Every reply names its pod. The test rolls out and scales pods, stalls agents, kills nodes, moves addresses
-// and replaces agents, and compares the fate of each connection with what the manual promises.
+// and replaces agents. It flushes rules, blocks heartbeats, cuts the API, and grows the cluster past 100 Nodes. It
+// compares the fate of each connection with what the manual promises.
 //
-//	actions_test.go   what happens to the cluster
+//	actions_test.go   what happens to the cluster, with disturbances_test.go
 //	promises_test.go  when a connection may end, and when it must
 //	settle_test.go    the checks between two actions: traffic, ARP, status, flows and explain
 //	services_test.go  the Services and their pods

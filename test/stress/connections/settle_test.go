@@ -53,10 +53,7 @@ func (w *world) await(what string, condition func() error) {
 // settle waits until the cluster has digested an action, and checks everything that should be true then.
 func (w *world) settle() {
 	w.t.Helper()
-	w.await("one node answers ARP for each IP", func() error {
-		_, err := w.announcers()
-		return err
-	})
+	w.awaitAnnouncers()
 	w.awaitClients()
 
 	w.await("status agrees with ARP", w.compareStatus)
@@ -66,6 +63,14 @@ func (w *world) settle() {
 			w.await("explain agrees with new connections "+r.String(), func() error { return w.compareExplain(r) })
 		}
 	}
+}
+
+func (w *world) awaitAnnouncers() {
+	w.t.Helper()
+	w.await("one node answers ARP for each IP", func() error {
+		_, err := w.announcers()
+		return err
+	})
 }
 
 // announcers returns the name of the node that answers ARP for each IP.
