@@ -22,7 +22,8 @@ func TestAViewMarksServicesOnSilentNodes(t *testing.T) {
 		v.SetLiveness(model.Liveness{Peers: peers})
 	}
 	healthy := service()
-	if hear(model.PeerHealthy, model.PeerHealthy); service() != healthy {
+	hear(model.PeerHealthy, model.PeerHealthy)
+	if service() != healthy {
 		t.Error("the Service changes though all nodes are heard")
 	}
 	hear(model.PeerHealthy, model.PeerDead)
@@ -33,10 +34,12 @@ func TestAViewMarksServicesOnSilentNodes(t *testing.T) {
 	b.Update(func(batch *source.Batch) {
 		batch.Services.Set(source.ConvertService(newService("other", "10.96.0.2", "")))
 	})
-	if hear(model.PeerNew, model.PeerDead); service() != marked {
+	hear(model.PeerNew, model.PeerDead)
+	if service() != marked {
 		t.Error("the Service changes though the same node is silent")
 	}
-	if hear(model.PeerHealthy, model.PeerStopped); service() != healthy {
+	hear(model.PeerHealthy, model.PeerStopped)
+	if service() != healthy {
 		t.Error("the Service stays marked though only the agent is gone")
 	}
 }

@@ -11,7 +11,8 @@ import (
 	"minato/test/kit/livenesstest"
 )
 
-// largeCluster returns a snapshot in which the first nodes have a pod of a Service with direct server return.
+// largeCluster returns a snapshot with one Service that uses direct server return. The first numPods nodes each run
+// one of its pods.
 func largeCluster(numNodes, numPods int) *model.Snapshot {
 	var names []string
 	for i := range numNodes {
