@@ -1,6 +1,7 @@
 package lan
 
 import (
+	"bytes"
 	"cmp"
 	"math/rand/v2"
 	"net/netip"
@@ -22,6 +23,9 @@ import (
 //
 // Probes are broadcast, so a node that overhears one leaves the address to the sender for a while. The number of probes
 // on the LAN therefore does not grow with the number of nodes.
+//
+// If the probes of two nodes cross, both would leave the address to the other. The node with the lower MAC address then
+// probes once more.
 const (
 	contestTick  = 50 * time.Millisecond
 	probeTimeout = 100 * time.Millisecond // how long to wait for an answer
@@ -45,12 +49,13 @@ type contest struct {
 	probeAt    time.Time // when to send the next probe, or to count the last one as unanswered
 	unanswered int       // the probes since the last answer, including one that is under way
 	isProbing  bool      // a probe is under way
+	outranked  MAC       // a node whose probe has crossed that one, and that gives way
 
 	isFree  bool // nobody else answers for the address
 	isTaken bool // another machine does
 
 	isSenior   bool      // this node has had the address since before its doubt
-	disputedAt time.Time // since when another machine answers for the address of a senior
+	disputedAt time.Time // since when another machine answers, although this node has the address
 }
 
 // correction returns how the findings about the address differ from its election.
@@ -172,16 +177,21 @@ func (s *Speaker) handleContestMessage(link *activeLink, msg Message, now time.T
 	}
 
 	if isProbe {
-		if !c.isElected && !c.isFree {
+		// A node that had heard an earlier probe would not probe now, so only the first one of a series can be crossed.
+		isCrossed := c.isProbing && (c.isFree || c.unanswered == 0)
+		if isCrossed && bytes.Compare(link.MAC[:], msg.MAC[:]) < 0 {
+			c.outranked = msg.MAC
+		} else if !c.isElected && !c.isFree {
 			s.standBy(c, now)
 		}
 		return false
 	}
 
-	// An announcement has moved the clients already. An answer has not, so a senior lets the other node give up first.
-	if c.isSenior && msg.IsAnswer {
+	// An announcement has moved the clients already. An answer has not, so this node may let the other give up first.
+	if c.isFree && msg.IsAnswer {
+		otherGivesUp := c.disputedAt.IsZero() && msg.MAC == c.outranked
 		c.disputedAt = cmp.Or(c.disputedAt, now)
-		if now.Sub(c.disputedAt) < 2*s.holderProbeInterval() {
+		if otherGivesUp || (c.isSenior && now.Sub(c.disputedAt) < 2*s.holderProbeInterval()) {
 			c.restart(now.Add(probeTimeout), probeTimeout)
 			return true
 		}
@@ -226,6 +236,7 @@ func (s *Speaker) runContests(now time.Time, out outbox) {
 		if !c.isProbing && !now.Before(c.probeAt) && budget > 0 {
 			budget--
 			c.probeAt = now.Add(probeTimeout)
+			c.outranked = MAC{}
 			c.isProbing = out.addProbe(s.linksForAddr(addr), addr)
 			if !c.isProbing {
 				s.giveUp(addr, c, "no interface can ask whether another node has it")

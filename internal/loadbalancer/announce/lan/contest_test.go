@@ -31,12 +31,21 @@ type segment struct {
 	announcer map[netip.Addr][]int // the nodes that have announced each address, without repetitions
 }
 
+// packet is a Message on its way.
+type packet struct {
+	Message
+	arrivesAt time.Time
+}
+
+// latency lets the packets that two nodes send at once cross each other.
+const latency = time.Millisecond
+
 // station is a node on a segment. It applies its own corrections, as an agent does.
 type station struct {
 	*Speaker
 	lan    *segment
 	number int
-	in     chan Message
+	in     chan packet
 	closed chan struct{}
 
 	// segment.mu guards these.
@@ -61,7 +70,7 @@ func (s *station) send(msg Message, to MAC) error {
 	msg.MAC = s.mac()
 	for _, other := range s.lan.nodes {
 		if other != s && other.part == s.part && (to == Broadcast || to == other.mac()) {
-			other.in <- msg
+			other.in <- packet{Message: msg, arrivesAt: time.Now().Add(latency)}
 		}
 	}
 	return nil
@@ -82,8 +91,9 @@ func (s *station) Probe(addr netip.Addr) error {
 
 func (s *station) Receive() (Message, error) {
 	select {
-	case msg := <-s.in:
-		return msg, nil
+	case p := <-s.in:
+		time.Sleep(time.Until(p.arrivesAt))
+		return p.Message, nil
 	case <-s.closed:
 		return Message{}, os.ErrClosed
 	}
@@ -119,7 +129,7 @@ func newSegment(t *testing.T, numNodes, numAddrs int) *segment {
 }
 
 func (l *segment) addStation(number int) {
-	s := &station{lan: l, number: number, in: make(chan Message, 1<<14), closed: make(chan struct{})}
+	s := &station{lan: l, number: number, in: make(chan packet, 1<<14), closed: make(chan struct{})}
 	s.record = model.Liveness{Self: stationName(number), Corrections: map[netip.Addr]model.Correction{}}
 	s.Speaker = New(Config{
 		Node:          stationName(number),
