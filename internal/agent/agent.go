@@ -306,6 +306,8 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 			cfg.LoadBalancer.CorrectElection = a.heartbeat.Correct
 			cfg.LoadBalancer.MayHaveFailedOver = a.heartbeat.MayHaveFailedOver
 		}
+	} else if a.heartbeat != nil {
+		a.heartbeat.SetSupportsDSR(false)
 	}
 
 	if a.Components.Ingress {

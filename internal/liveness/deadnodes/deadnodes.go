@@ -126,7 +126,7 @@ func (r *leaseState) deadSince() map[string]time.Time {
 	since := map[string]time.Time{}
 	maps.Copy(since, r.listedSince)
 	for _, v := range r.verdicts {
-		if v.HasQuorum() && v.seenAt.After(since[v.Node]) {
+		if v.HasQuorum() && !v.Expired && v.seenAt.After(since[v.Node]) {
 			since[v.Node] = v.seenAt
 		}
 	}

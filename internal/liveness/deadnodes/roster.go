@@ -13,8 +13,9 @@ const maxRosterLen = 192 << 10
 
 // storedRoster is the content of RosterAnnotation.
 type storedRoster struct {
-	Default    observer.Profile `json:"default"`
-	Exceptions []storedGroup    `json:"exceptions,omitempty"`
+	Default     observer.Profile `json:"default"`
+	Exceptions  []storedGroup    `json:"exceptions,omitempty"`
+	Provisional bool             `json:"provisional,omitempty"`
 }
 
 type storedGroup struct {
@@ -28,7 +29,7 @@ func encodeRoster(roster *observer.Roster) string {
 		return ""
 	}
 
-	stored := storedRoster{Default: roster.Default}
+	stored := storedRoster{Default: roster.Default, Provisional: roster.IsProvisional}
 	for _, node := range slices.Sorted(maps.Keys(roster.Exceptions)) {
 		profile := roster.Exceptions[node]
 		i := slices.IndexFunc(stored.Exceptions, func(g storedGroup) bool { return g.Profile == profile })
@@ -53,7 +54,11 @@ func decodeRoster(text string) *observer.Roster {
 		return nil
 	}
 
-	roster := &observer.Roster{Default: stored.Default, Exceptions: map[string]observer.Profile{}}
+	roster := &observer.Roster{
+		Default:       stored.Default,
+		Exceptions:    map[string]observer.Profile{},
+		IsProvisional: stored.Provisional,
+	}
 	for _, group := range stored.Exceptions {
 		for _, node := range group.Nodes {
 			roster.Exceptions[node] = group.Profile

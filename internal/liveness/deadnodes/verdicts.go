@@ -21,6 +21,8 @@ const maxVerdictRetryDelay = 2 * time.Second
 type storedVerdict struct {
 	observer.Verdict
 	Time time.Time `json:"time"` // by the recorder's clock; it only tells two verdicts on a node apart
+	// Expired is set by a recorder, because a process that starts later cannot know the verdict's age.
+	Expired bool `json:"expired,omitempty"`
 }
 
 // seenVerdict is a verdict that this process has read.
@@ -94,7 +96,8 @@ func (s *VerdictStore) Read() (in observer.Input, isSynced bool) {
 	_, verdicts, roster, isSynced := s.state.getVerdicts()
 	in = observer.Input{Listing: observer.Listing{}, Roster: roster}
 	for _, v := range verdicts {
-		in.Listing[v.id] = observer.Entry{Node: v.Node, InForce: v.HasQuorum(), Expired: time.Since(v.seenAt) >= entryTTL}
+		isExpired := v.Expired || time.Since(v.seenAt) >= entryTTL
+		in.Listing[v.id] = observer.Entry{Node: v.Node, InForce: v.HasQuorum(), Expired: isExpired}
 	}
 	return in, isSynced
 }
@@ -104,7 +107,7 @@ func (s *VerdictStore) Submit(d observer.Decision) {
 	if previous := s.decision.Swap(&d); previous != nil {
 		s.logChanges(*previous, d)
 	}
-	if len(d.Add)+len(d.Remove) > 0 || d.RosterUpdate.From != d.RosterUpdate.To {
+	if len(d.Add)+len(d.Remove)+len(d.Expire) > 0 || d.RosterUpdate.From != d.RosterUpdate.To {
 		s.state.changed.Notify()
 	}
 }
@@ -215,6 +218,11 @@ func applyDecision(current []seenVerdict, d *observer.Decision, now time.Time) (
 	}
 
 	for _, v := range current {
+		if !v.Expired && now.Sub(v.seenAt) >= entryTTL && slices.Contains(d.Expire, v.id) {
+			v.Expired = true
+			changed = true
+		}
+
 		if slices.Contains(d.Remove, v.id) {
 			changed = true
 		} else {

@@ -109,6 +109,27 @@ func TestDecisionsAreWritten(t *testing.T) {
 	})
 }
 
+func TestAVerdictThatARecorderHasMarkedIsExpiredForANewProcess(t *testing.T) {
+	inCluster(t, "expire", func(c *cluster) {
+		recorder, stop := c.startStore()
+		defer stop()
+		recorder.Submit(observer.Decision{Add: []observer.Verdict{{Node: "x", Observers: []string{"a", "b", "c"}}}})
+		c.wantInForce(recorder, "x")
+
+		synctest.Sleep(entryTTL)
+		recorder.Submit(observer.Decision{Expire: []observer.ID{observer.IDOf("x")}})
+		synctest.Sleep(time.Second)
+
+		agent, stop := c.startStore()
+		defer stop()
+		c.wantInForce(agent)
+
+		ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
+		defer cancel()
+		Watch(ctx, c.config(), func(record model.Liveness) { c.t.Errorf("a new pod has %+v", record) })
+	})
+}
+
 func TestASmallClusterSendsNoRequestsForVerdicts(t *testing.T) {
 	inCluster(t, "never read", func(c *cluster) {
 		c.client.ClearActions()
@@ -134,8 +155,9 @@ func TestTheRosterIsWrittenOnlyOverTheVersionThatWasRead(t *testing.T) {
 		}
 
 		first := &observer.Roster{
-			Default:    observer.Profile{SupportsDSR: true, Interfaces: `[{"name":"eth0"}]`},
-			Exceptions: map[string]observer.Profile{"x": {}, "y": {SupportsDSR: true}, "z": {}},
+			Default:       observer.Profile{SupportsDSR: true, Interfaces: `[{"name":"eth0"}]`},
+			Exceptions:    map[string]observer.Profile{"x": {}, "y": {SupportsDSR: true}, "z": {IsGuessed: true}},
+			IsProvisional: true,
 		}
 		store.Submit(observer.Decision{RosterUpdate: observer.RosterUpdate{To: first}})
 		wantRoster(first)

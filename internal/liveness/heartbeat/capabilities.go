@@ -11,6 +11,7 @@ import (
 func (h *Heartbeat) SetSupportsDSR(supported bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.knowsDSRSupport = true
 	h.setCapability(dsrBit, supported)
 }
 

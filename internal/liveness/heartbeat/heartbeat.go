@@ -148,6 +148,7 @@ type Heartbeat struct {
 	paused           bool
 	sessionID        uint64
 	lastSentSequence uint64                  // the sequence number of the last heartbeat, with the capability bits
+	knowsDSRSupport  bool                    // SetSupportsDSR has been called
 	replayGuards     map[string]*replayGuard // keyed by member name
 
 	isLarge     bool

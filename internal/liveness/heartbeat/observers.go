@@ -1,8 +1,10 @@
 package heartbeat
 
 import (
+	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"minato/internal/liveness/observer"
@@ -31,8 +33,13 @@ type observation struct {
 	decision  observer.Decision // of the last round
 	// current is the sender of the message that is being handled. It may not be on this agent's ring yet.
 	current observer.Member
-	// peersByProfile keeps the pointers in the record the same, because a new one counts as a change.
-	peersByProfile map[observer.Profile]*model.Peer
+
+	// The Roster can list thousands of nodes, and seldom changes.
+	roster      *observer.Roster
+	rosterPeers []model.Peer // its exceptions, sorted by name
+	unlisted    *model.Peer  // its default
+	// interfaces keeps the pointers in the record the same, because a new one counts as a change.
+	interfaces map[string]*model.LANInterfaces
 }
 
 // observe runs a round of package observer if one is due, and returns its record. failed lists the peers that a
@@ -57,6 +64,7 @@ func (h *Heartbeat) observe(icmpErrors []icmpError, failed []model.Peer) Members
 			SupportsDSR: h.lastSentSequence&dsrBit != 0,
 			Interfaces:  encodeLinks(linksForPools(h.sentLinks.links, snapshot.LoadBalancing)),
 		}
+		in.IsStarting = !h.knowsDSRSupport
 		in.KnownDead = map[observer.ID]bool{}
 		for _, peer := range failed {
 			in.KnownDead[observer.IDOf(peer.NodeName)] = peer.State == model.PeerDead
@@ -74,20 +82,13 @@ func (h *Heartbeat) observe(icmpErrors []icmpError, failed []model.Peer) Members
 
 // buildRecord lists the exceptions of the Roster and the failed nodes. A node never takes itself for dead.
 func (o *observation) buildRecord(self string, listing observer.Listing, failed []model.Peer) model.Liveness {
-	record := model.Liveness{Self: self}
+	o.followRoster()
+	record := model.Liveness{Self: self, Unlisted: o.unlisted}
 	if o.decision.InDoubt {
 		record.Standing = model.CutOff
 	}
 
 	states := map[string]model.PeerState{}
-	roster := o.decision.Roster
-	if roster != nil {
-		record.Unlisted = o.peerWith(roster.Default)
-		for node := range roster.Exceptions {
-			states[node] = model.PeerHealthy
-		}
-	}
-
 	for _, entry := range listing {
 		switch {
 		case !entry.InForce || entry.Node == self:
@@ -101,34 +102,59 @@ func (o *observation) buildRecord(self string, listing observer.Listing, failed 
 		states[peer.NodeName] = peer.State
 	}
 
-	for node, state := range states {
-		var peer model.Peer
-		if roster != nil {
-			peer = *o.peerWith(roster.Profile(node))
+	for _, peer := range o.rosterPeers {
+		if _, hasFailed := states[peer.NodeName]; !hasFailed {
+			record.Peers = append(record.Peers, peer)
 		}
-		peer.NodeName = node
-		peer.State = state
-		peer.Unheard = state == model.PeerHealthy
-		record.Peers = append(record.Peers, peer)
+	}
+	for node, state := range states {
+		record.Peers = append(record.Peers, o.describe(node, state))
 	}
 	return record
 }
 
-// peerWith returns a nameless Peer with a Profile.
-func (o *observation) peerWith(profile observer.Profile) *model.Peer {
-	if o.peersByProfile[profile] == nil {
-		o.peersByProfile[profile] = &model.Peer{
-			Interfaces:         linkReport{}.decodeIfChanged(profile.Interfaces).links,
-			SupportsDSR:        profile.SupportsDSR,
-			SeenAllPeers:       true,
-			ComparesInterfaces: true,
-		}
+// followRoster translates the Roster of the last decision, if it has changed.
+func (o *observation) followRoster() {
+	if o.roster == o.decision.Roster {
+		return
 	}
-	return o.peersByProfile[profile]
+
+	o.roster = o.decision.Roster
+	o.rosterPeers = nil
+	if o.roster == nil {
+		o.unlisted = nil
+		return
+	}
+
+	if unlisted := o.describe("", model.PeerHealthy); o.unlisted == nil || *o.unlisted != unlisted {
+		o.unlisted = &unlisted
+	}
+	for _, node := range slices.Sorted(maps.Keys(o.roster.Exceptions)) {
+		o.rosterPeers = append(o.rosterPeers, o.describe(node, model.PeerHealthy))
+	}
+}
+
+// describe returns a node's agent with the capabilities that the Roster gives it.
+func (o *observation) describe(node string, state model.PeerState) model.Peer {
+	peer := model.Peer{NodeName: node, State: state, Unheard: state == model.PeerHealthy}
+	if o.roster == nil {
+		return peer
+	}
+
+	profile := o.roster.Profile(node)
+	if _, isDecoded := o.interfaces[profile.Interfaces]; !isDecoded {
+		o.interfaces[profile.Interfaces] = linkReport{}.decodeIfChanged(profile.Interfaces).links
+	}
+
+	peer.Interfaces = o.interfaces[profile.Interfaces]
+	peer.SupportsDSR = profile.SupportsDSR
+	peer.SeenAllPeers = !o.roster.IsProvisional
+	peer.ComparesInterfaces = !o.roster.IsProvisional
+	return peer
 }
 
 func (h *Heartbeat) startObservation(sender packetSender, now time.Time) {
-	o := &observation{startedAt: now, peersByProfile: map[observer.Profile]*model.Peer{}}
+	o := &observation{startedAt: now, interfaces: map[string]*model.LANInterfaces{}}
 	send := func(to observer.ID, m observer.Message) {
 		member, known := o.current, true
 		if to != member.ID {

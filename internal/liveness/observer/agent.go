@@ -100,7 +100,7 @@ type Listing map[ID]Entry
 type Entry struct {
 	Node    string
 	InForce bool // false if the verdict lacks a quorum
-	Expired bool // the reader has known the verdict for VerdictTTL
+	Expired bool // the reader or a recorder has known the verdict for VerdictTTL
 }
 
 // Input is what an agent knows besides the messages that it receives.
@@ -108,6 +108,8 @@ type Input struct {
 	Listing Listing
 	Roster  *Roster // nil if the Lease has none
 	Profile Profile // of this agent
+	// IsStarting is true until the agent has found out whether it supports direct server return.
+	IsStarting bool
 	// KnownDead lists the nodes that had stopped sending heartbeats before the cluster grew large.
 	KnownDead map[ID]bool
 }
@@ -116,6 +118,7 @@ type Input struct {
 type Decision struct {
 	Add         []Verdict // to be written to the Lease
 	Remove      []ID      // to be removed from the Lease
+	Expire      []ID      // to be marked as expired, for the processes that start later
 	Hold        Hold      // why this agent, as a recorder, adds no verdicts
 	Unreachable []string  // the nodes that cannot get a verdict; only a recorder knows them
 
@@ -174,7 +177,6 @@ func NewAgent(node string, ring *Ring, send Sender, now time.Duration) *Agent {
 		send:      send,
 		now:       now,
 		unheardAt: now,
-		greeter:   greeter{startedAt: now},
 	}
 }
 

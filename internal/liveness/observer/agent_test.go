@@ -307,6 +307,9 @@ func TestAVerdictStaysWhileItsSilentNodeIsReady(t *testing.T) {
 	if s.writes != 1 {
 		t.Errorf("%d writes, want 1", s.writes)
 	}
+	if d := s.byID[s.ring.recorders()[0]].last; !slices.Equal(d.Expire, []ID{n.id}) {
+		t.Errorf("the recorder does not mark the verdict as expired: %+v", d)
+	}
 }
 
 func TestANodeThatIsCutOffWithMostOfItsObserversIsInDoubtBeforeItIsNotReady(t *testing.T) {

@@ -104,10 +104,10 @@ func (r *recorder) countVotes(now time.Duration, ring *Ring) tally {
 	return votes
 }
 
-// reportedNodes returns the sorted names of the nodes for which minUnreachableVotes observers have a finding.
-func (t tally) reportedNodes(ring *Ring, finding Finding) (names []string) {
+// reportedNodes returns the sorted names of the nodes for which minVotes observers have a finding.
+func (t tally) reportedNodes(ring *Ring, finding Finding, minVotes int) (names []string) {
 	for vote, voters := range t {
-		if vote.Finding == finding && len(voters) >= minUnreachableVotes {
+		if vote.Finding == finding && len(voters) >= minVotes {
 			member, _ := ring.Lookup(vote.Node)
 			names = append(names, member.Name)
 		}
@@ -133,7 +133,7 @@ func (r *recorder) hold(now time.Duration, ring *Ring, votes tally, listing List
 	switch {
 	case !wellConnected:
 		return HoldLocalFault
-	case len(votes.reportedNodes(ring, Unconfirmed)) > 0:
+	case len(votes.reportedNodes(ring, Unconfirmed, minUnreachableVotes)) > 0:
 		return HoldUnconfirmed // a recorder of 0.7 would remove each verdict again
 	case now < r.brakeEndsAt:
 		return HoldMassFailure
@@ -148,8 +148,9 @@ func (r *recorder) decide(now time.Duration, ring *Ring, listing Listing, wellCo
 	votes := r.countVotes(now, ring)
 	d := Decision{
 		Hold:        r.hold(now, ring, votes, listing, wellConnected),
-		Unreachable: votes.reportedNodes(ring, Unreachable),
+		Unreachable: votes.reportedNodes(ring, Unreachable, minUnreachableVotes),
 	}
+	r.keeper.unreachable = votes.reportedNodes(ring, Unreachable, Quorum)
 
 	var toChange []ID
 	for id, entry := range listing {
@@ -159,6 +160,8 @@ func (r *recorder) decide(now time.Duration, ring *Ring, listing Listing, wellCo
 		_, onRing := ring.Lookup(id)
 		if recovered || !entry.InForce || (entry.Expired && !onRing) {
 			toChange = append(toChange, id)
+		} else if entry.Expired {
+			d.Expire = append(d.Expire, id)
 		}
 	}
 	for vote, voters := range votes {

@@ -12,7 +12,7 @@ func (s *simulation) wantRoster(want *Roster, writes int) {
 	s.t.Helper()
 	got := s.roster
 	isSame := got == want || (got != nil && want != nil && got.Default == want.Default &&
-		maps.Equal(got.Exceptions, want.Exceptions))
+		got.IsProvisional == want.IsProvisional && maps.Equal(got.Exceptions, want.Exceptions))
 	if !isSame || s.rosterWrites != writes {
 		s.t.Errorf("at %s, the Roster is %+v after %d writes, want %+v after %d", s.now, got, s.rosterWrites, want, writes)
 	}
@@ -44,19 +44,83 @@ func TestTheRosterFollowsTheAgentsProfiles(t *testing.T) {
 	s.wantRoster(&Roster{Default: spreads, Exceptions: map[string]Profile{n.agent.name: {}}}, 3)
 }
 
-func TestARestartOfAnAgentChangesNoRoster(t *testing.T) {
+// newSpreadingCluster returns a quiet cluster in which all agents support direct server return, after two writes.
+func newSpreadingCluster(t *testing.T) (*simulation, *simNode) {
 	s, n := newQuietCluster(t)
 	for _, n := range s.nodes {
-		n.profile.SupportsDSR = true
+		n.profile = spreadsOnEth0
 	}
 	s.run(time.Minute)
+	return s, n
+}
 
+var spreadsOnEth0 = Profile{SupportsDSR: true, Interfaces: "eth0"}
+
+func TestARestartOfAnAgentChangesNoRosterUntilItKnowsItsProfile(t *testing.T) {
+	s, n := newSpreadingCluster(t)
 	s.restart(n)
-	n.profile.SupportsDSR = false // until it has programmed its rules
-	s.run(startupPeriod / 2)
-	n.profile.SupportsDSR = true
+	n.isStarting = true
+	n.profile.SupportsDSR = false
 	s.run(time.Minute)
-	s.wantRoster(&Roster{Default: Profile{SupportsDSR: true}}, 2)
+	s.wantRoster(&Roster{Default: spreadsOnEth0}, 2)
+
+	n.isStarting = false
+	s.run(time.Second)
+	s.wantRoster(&Roster{Default: spreadsOnEth0, Exceptions: map[string]Profile{n.agent.name: n.profile}}, 3)
+}
+
+// An agent without the key sends nothing, so the simulation treats it as dead.
+func TestAnAgentThatSendsNothingGetsNoDirectServerReturn(t *testing.T) {
+	for _, isFirstRoster := range []bool{false, true} {
+		s, n := newSpreadingCluster(t)
+		if isFirstRoster {
+			s.roster = nil
+		}
+		for _, other := range s.nodes {
+			s.restart(other)
+		}
+
+		n.dead = true
+		s.run(confirmTimeout + 2*time.Second)
+		guessed := map[string]Profile{n.agent.name: {Interfaces: "eth0", IsGuessed: true}}
+		s.wantRoster(&Roster{Default: spreadsOnEth0, Exceptions: guessed, IsProvisional: isFirstRoster}, 3)
+		s.run(time.Minute)
+
+		s.restart(n)
+		s.run(2 * time.Second)
+		s.wantRoster(&Roster{Default: spreadsOnEth0}, 4)
+		s.run(time.Minute)
+		s.wantRoster(&Roster{Default: spreadsOnEth0}, 4)
+	}
+}
+
+func TestBrokenLinksToObserversChangeNoRoster(t *testing.T) {
+	for numLinks := 1; numLinks <= numObservers; numLinks++ {
+		s, n := newSpreadingCluster(t)
+		for _, o := range s.observersOf(n)[:numLinks] {
+			s.cutLinks[[2]ID{o.id, n.id}] = true
+			s.restart(o)
+		}
+
+		s.run(time.Minute)
+		s.wantRoster(&Roster{Default: spreadsOnEth0}, 2)
+	}
+}
+
+func TestARecorderThatAloneMissesAnAgentChangesItsEntryOnlyOnce(t *testing.T) {
+	for rank := range numObservers {
+		s, n := newQuietCluster(t)
+		s.setReady(n, false)
+		s.run(time.Minute)
+
+		s.cutLinks[[2]ID{n.id, s.ring.recorders()[rank]}] = true
+		s.run(5 * time.Minute)
+		s.wantRoster(&Roster{Exceptions: map[string]Profile{n.agent.name: {}}}, 4)
+
+		n.dead = true
+		s.run(6 * time.Second)
+		s.wantRoster(&Roster{}, 5)
+	}
 }
 
 func TestTheRosterListsANotReadyNodeWhileItsAgentRuns(t *testing.T) {

@@ -28,6 +28,7 @@ type simNode struct {
 	backlog     []packet // what arrived during a pause
 	read        Input    // the Lease as the node has last read it
 	profile     Profile
+	isStarting  bool
 	isOf07      bool // the agent sends no Hello, and knows no Roster
 }
 
@@ -97,8 +98,9 @@ func (s *simulation) restart(n *simNode) {
 
 func (s *simulation) deliver(from, to *simNode, m Message) {
 	m.IgnoresRoster = from.isOf07
-	blocked := (from.isOf07 && m.Kind == Hello) || to.dead || to.deaf || from.mute || from.side != to.side || s.cutLinks[[2]ID{from.id, to.id}]
+	blocked := to.dead || to.deaf || from.mute || from.side != to.side || s.cutLinks[[2]ID{from.id, to.id}]
 	switch {
+	case from.isOf07 && m.Kind == Hello:
 	case blocked || s.rand.Float64() < s.loss:
 	case s.now < to.pausedUntil:
 		to.backlog = append(to.backlog, packet{from.id, m})
@@ -137,6 +139,7 @@ func (s *simulation) round() {
 			n.read = published
 		}
 		n.read.Profile = n.profile
+		n.read.IsStarting = n.isStarting
 		n.last = n.agent.Tick(s.now, n.read)
 		if n.isOf07 {
 			n.last.RosterUpdate = RosterUpdate{}
