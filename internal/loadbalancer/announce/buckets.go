@@ -29,25 +29,21 @@ const (
 func BucketOrders(members []DSRMember) (orders [NumBuckets][]int) {
 	scores := bucketScores(members)
 
-	// Sort each bucket's members: nodes with endpoints first, then by descending score. The first few members with a
+	// Rank each bucket's members: nodes with endpoints first, then by descending score. The first few members with a
 	// weight above 0 become the bucket's finalists, of which balanceBuckets chooses one to receive new connections.
 	var finalists [NumBuckets][]int
 	for bucket := range orders {
-		order := make([]int, len(members))
-		for i := range members {
-			order[i] = i
-		}
-		slices.SortFunc(order, func(i, j int) int {
+		compare := func(i, j int) int {
 			return cmp.Or(
 				model.CompareBool(members[j].HasEndpoint, members[i].HasEndpoint),
 				cmp.Compare(scores[j][bucket], scores[i][bucket]),
 			)
-		})
-		orders[bucket] = order
+		}
 
-		for _, i := range order {
-			if members[i].Weight > 0 && len(finalists[bucket]) < maxFirstNodeCandidates {
-				finalists[bucket] = append(finalists[bucket], i)
+		for i, member := range members {
+			orders[bucket] = keepBest(orders[bucket], i, MaxNodesPerBucket, compare)
+			if member.Weight > 0 {
+				finalists[bucket] = keepBest(finalists[bucket], i, maxFirstNodeCandidates, compare)
 			}
 		}
 	}
@@ -67,6 +63,17 @@ func BucketOrders(members []DSRMember) (orders [NumBuckets][]int) {
 		})
 	}
 	return orders
+}
+
+// keepBest inserts a member into a sorted list, and cuts the list to limit members.
+func keepBest(best []int, member, limit int, compare func(i, j int) int) []int {
+	if len(best) == limit && compare(member, best[limit-1]) > 0 {
+		return best
+	}
+
+	position, _ := slices.BinarySearchFunc(best, member, compare)
+	best = slices.Insert(best, position, member)
+	return best[:min(len(best), limit)]
 }
 
 // bucketScores returns each member's score for each bucket, by weighted rendezvous hashing. The score is the highest of

@@ -2,7 +2,6 @@ package announce
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"maps"
 	"net/netip"
 	"slices"
@@ -175,10 +174,10 @@ func (a *Announcement) dsrPeers(hasEndpoint map[string]bool) (peers []model.Peer
 // preferredDSRNodes sorts nodes by rendezvous hashing, so that each address uses other nodes, and keeps them when nodes
 // come and go.
 func (a *Announcement) preferredDSRNodes(names []string) []string {
-	suffix := "#" + a.Addr.String()
+	suffix := hashSuffix(a.Addr)
 	hashes := make(map[string]string, len(names))
 	for _, name := range names {
-		hash := sha256.Sum256([]byte(name + suffix))
+		hash := rendezvousHash(name, suffix)
 		hashes[name] = string(hash[:])
 	}
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
+	"net/netip"
 	"reflect"
 	"slices"
 
@@ -72,13 +73,18 @@ func (e *election) scoreNode(cand candidate) (score, Reason) {
 	}
 	s.noCarrier = cand.lanInterfaces.DownInterface(e.addr, s.interfaces) != ""
 	s.noInterface = e.comparesInterfaces && !cand.lanInterfaces.HasInterfaceFor(e.addr, s.interfaces)
-
-	// Hash "node#address", as MetalLB does. The buffer avoids an allocation.
-	var buf [128]byte
-	hashInput := append(buf[:0], cand.Name...)
-	hashInput = append(hashInput, e.hashSuffix...)
-	s.hash = sha256.Sum256(hashInput)
+	s.hash = rendezvousHash(cand.Name, e.hashSuffix)
 	return s, 0
+}
+
+func hashSuffix(addr netip.Addr) string { return "#" + addr.String() }
+
+// rendezvousHash hashes "node#address", as MetalLB does. The buffer avoids an allocation.
+func rendezvousHash(node, suffix string) [sha256.Size]byte {
+	var buf [128]byte
+	input := append(buf[:0], node...)
+	input = append(input, suffix...)
+	return sha256.Sum256(input)
 }
 
 // applyEndpointRank adjusts a result of scoreNode for the endpoints that the node actually has. It returns false if the
@@ -137,7 +143,7 @@ func (e *election) explainNode(c cluster, node *model.Node) (nodeRank rank, reas
 func (r *planRound) newElection(elig *eligibility, ads []model.L2Advertisement, previous *Announcement) *election {
 	e := &election{
 		eligibility:        elig,
-		hashSuffix:         "#" + elig.addr.String(),
+		hashSuffix:         hashSuffix(elig.addr),
 		advertisements:     ads,
 		useElectionV2:      r.useElectionV2,
 		comparesInterfaces: r.comparesInterfaces,
