@@ -15,7 +15,7 @@ import (
 
 // openRelayAndDSR creates the two components that forward packets to other nodes. The relay keeps connections open when
 // a LoadBalancer IP moves, and the other implements direct server return. Their rules stay in the kernel after Close.
-func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
+func (n *Node) openRelayAndDSR() error {
 	cfg := n.cfg
 	// Commit through the dataplane if there is one, so that it does not mistake these nftables changes for drift.
 	var commit func(*nfnl.Batch) error
@@ -31,7 +31,7 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 		Log:              cfg.Log,
 	})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	n.closers = append(n.closers, path.Close)
 	n.addComponent("path to other nodes", path.Run)
@@ -40,10 +40,10 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 	// added to `minato up`, even if this process replaces an older one.
 	hasTables, err := kernel.HasTables(n.netns)
 	if err != nil {
-		return nil, err
+		return err
 	}
 
-	packetRelay, err := relay.New(relay.Config{
+	n.relay, err = relay.New(relay.Config{
 		Node:           cfg.Node.Name,
 		Netns:          n.netns,
 		Addr:           cfg.Node.Addrs[0],
@@ -53,9 +53,9 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 		Log:            cfg.Log,
 	})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	n.closers = append(n.closers, packetRelay.Close)
+	n.closers = append(n.closers, n.relay.Close)
 
 	n.dsr, err = dsr.New(dsr.Config{
 		Node:            cfg.Node,
@@ -67,11 +67,20 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 		Log:             cfg.Log,
 	})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	n.closers = append(n.closers, n.dsr.Close)
 	n.addServer(n.dsr.Name(), n.dsr.Run)
-	return packetRelay, nil
+	return nil
+}
+
+// restoreRelayAndDSR repairs their rules before the dataplane repairs its own. Without them, the dataplane would give
+// other nodes' connections to its endpoints, which reset them.
+func (n *Node) restoreRelayAndDSR() {
+	if n.dsr != nil {
+		n.relay.Restore()
+		n.dsr.Restore()
+	}
 }
 
 // reportForwardingObstacle shows on the status board why the node cannot forward packets to other nodes. An empty

@@ -32,6 +32,7 @@ import (
 	"minato/internal/loadbalancer/announce/bgp"
 	"minato/internal/loadbalancer/announce/dsr"
 	"minato/internal/loadbalancer/announce/lan"
+	"minato/internal/loadbalancer/announce/relay"
 	healthserver "minato/internal/loadbalancer/health/server"
 	"minato/internal/model"
 	"minato/internal/proxy"
@@ -53,6 +54,7 @@ type Node struct {
 	speakers          []*lan.Speaker
 	bgp               *bgp.Speaker
 	dsr               *dsr.Applier
+	relay             *relay.Relay // nil if dsr is
 	ingress           *proxy.Server
 	health            *healthserver.Server
 }
@@ -128,7 +130,7 @@ func (n *Node) buildComponents() error {
 		if err := n.openDataplane(); err != nil {
 			return err
 		}
-		p.programmers = append(p.programmers, hookedDataplane{n.dataplane, n.dsr, cfg.Dataplane.BeforeProgram})
+		p.programmers = append(p.programmers, hookedDataplane{n.dataplane, cfg.Dataplane.BeforeProgram})
 		p.metrics = append(p.metrics, n.dataplane)
 	}
 	// Direct server return exists only for a load balancer with several nodes.
@@ -225,6 +227,7 @@ func (n *Node) openDataplane() (err error) {
 		MaxAffinityClients:  cfg.MaxAffinityClients,
 		NodePortsOnAllAddrs: cfg.KubeProxySettings != nil,
 		ConntrackLimits:     cfg.Conntrack,
+		BeforeFullSync:      n.restoreRelayAndDSR,
 		Log:                 n.cfg.Log,
 	})
 	if err != nil {
@@ -261,11 +264,10 @@ func (n *Node) Commit(b *nfnl.Batch) error { return n.dataplane.Commit(b) }
 func (n *Node) openLANAnnouncers() (announcers []apply.Publisher, err error) {
 	cfg := n.cfg
 	if !cfg.LoadBalancer.SingleNode {
-		packetRelay, err := n.openRelayAndDSR()
-		if err != nil {
+		if err := n.openRelayAndDSR(); err != nil {
 			return nil, err
 		}
-		announcers = append(announcers, packetRelay)
+		announcers = append(announcers, n.relay)
 	}
 
 	// Start one speaker for the node's first IPv4 address, and one for its first IPv6 address.

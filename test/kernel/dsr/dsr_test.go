@@ -376,6 +376,11 @@ func TestBusyConnectionsSurviveAReloadOfTheFirewallOnEachNode(t *testing.T) {
 			time.Sleep(time.Second)
 			_, err := n.Dataplane.DetectDrift(t.Context())
 			must(t, err)
+
+			// The round was under way during the flush, so only the dataplane is left to notice it.
+			_, err = n.Dataplane.Program(t.Context(), l.Snapshot.ForNode(n.Node))
+			must(t, err)
+			time.Sleep(time.Second)
 			n.Apply(l.Snapshot)
 			time.Sleep(announce.ConvergencePeriod)
 		}

@@ -95,7 +95,10 @@ func (l *LAN) addNode(i int) *Node {
 		}
 	}
 	var err error
-	n.Dataplane, err = kernel.Open(kernel.Config{Netns: n.NS})
+	n.Dataplane, err = kernel.Open(kernel.Config{Netns: n.NS, BeforeFullSync: func() {
+		n.Relay.Restore()
+		n.Direct.Restore()
+	}})
 	n.must(err)
 	t.Cleanup(func() { n.Dataplane.Close() })
 	n.Restart()
@@ -152,7 +155,6 @@ func (n *Node) Apply(s *model.Snapshot) {
 	n.t.Helper()
 	s = s.ForNode(n.Node)
 	n.must(n.Relay.Withdraw(n.t.Context(), s))
-	n.Direct.Restore()
 	failed, err := n.Dataplane.Program(n.t.Context(), s)
 	_, directErr := n.Direct.Program(n.t.Context(), s)
 	n.must(errors.Join(err, directErr, n.Dataplane.Reap(n.t.Context(), s)))

@@ -82,7 +82,10 @@ type Config struct {
 	// NodePortsOnAllAddrs serves NodePorts on all addresses of the machine, as kube-proxy does. It must be set if the node
 	// has model.KubeProxySettings. Changing it replaces the tables.
 	NodePortsOnAllAddrs bool
-	Log                 *slog.Logger
+	// BeforeFullSync is called before Program writes tables that it has just read from the kernel, as after a flush of the
+	// ruleset. It may call the Applier's Commit.
+	BeforeFullSync func()
+	Log            *slog.Logger
 }
 
 // Applier keeps the tables of one node in sync with the newest snapshot. Its methods are safe for concurrent use; they

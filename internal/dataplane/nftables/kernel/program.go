@@ -58,6 +58,10 @@ func (a *Applier) Program(ctx context.Context, next *model.Snapshot) (failed map
 				return nil, err
 			}
 		}
+		if a.lastSnapshot == nil {
+			a.announceFullSync()
+		}
+
 		failed, err = a.programServices(ctx, next, &stats)
 		if !a.needsResync || ctx.Err() != nil {
 			break
@@ -70,6 +74,17 @@ func (a *Applier) Program(ctx context.Context, next *model.Snapshot) (failed map
 	stats.failed = err != nil || len(failed) > 0
 	a.metrics.recordSync(stats, a.tables)
 	return failed, err
+}
+
+// announceFullSync calls BeforeFullSync. The caller must hold a.mu, which is released meanwhile.
+func (a *Applier) announceFullSync() {
+	if a.cfg.BeforeFullSync == nil {
+		return
+	}
+
+	a.mu.Unlock()
+	defer a.mu.Lock()
+	a.cfg.BeforeFullSync()
 }
 
 // programServices is one attempt of Program. It plans and commits the Services that have changed or are dirty.

@@ -132,7 +132,7 @@ func New(cfg Config) (*Applier, error) {
 	// If the previous process has left rules, they still work, so other nodes may keep passing packets to this one.
 	a.hasInheritedRules = anyTableExists && a.unsupportedErr == nil
 	if a.hasInheritedRules {
-		cfg.EgressPath.AdvertiseDSRSupport()
+		cfg.EgressPath.AdvertiseDSRSupport(true)
 	}
 
 	a.Reset()
@@ -195,9 +195,7 @@ func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.Se
 		a.programErr = errors.Join(a.programErr, a.programFamily(family))
 	}
 
-	if a.unsupportedErr == nil && a.programErr == nil {
-		a.cfg.EgressPath.AdvertiseDSRSupport()
-	}
+	a.cfg.EgressPath.AdvertiseDSRSupport(a.unsupportedErr == nil && a.programErr == nil)
 	return nil, nil
 }
 
@@ -218,8 +216,7 @@ func (a *Applier) programFamily(family nfnl.Family) error {
 	return err
 }
 
-// Restore writes the last plan again if another process has removed its rules. Call it before the dataplane's Program:
-// a dataplane without these rules would give other nodes' connections to its own endpoints, which reset them.
+// Restore writes the last plan again if another process has removed its rules.
 func (a *Applier) Restore() {
 	a.mu.Lock()
 	defer a.mu.Unlock()

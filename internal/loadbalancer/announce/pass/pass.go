@@ -84,7 +84,7 @@ type EgressPath struct {
 	blackholesByFamily map[bool]*blackholes // true is IPv6
 
 	mu         sync.Mutex // guards the fields below
-	isDSRReady bool       // AdvertiseDSRSupport has been called
+	isDSRReady bool       // AdvertiseDSRSupport has been called with true
 	obstacles  *Obstacles
 }
 
@@ -127,12 +127,13 @@ func (p *EgressPath) AddPortSource(ports func() []netip.AddrPort) {
 // RequestCheck starts a check if the periodic checks are suspended for lack of ports. It does not block.
 func (p *EgressPath) RequestCheck() { p.checkRequested.Notify() }
 
-// AdvertiseDSRSupport tells the other nodes that they may forward packets to this one. The advertisement is suspended
-// while the node's firewall or qdisc blocks all ports.
-func (p *EgressPath) AdvertiseDSRSupport() {
+// AdvertiseDSRSupport tells the other nodes whether they may forward packets to this one. Rules that have worked once
+// stay in the kernel, so a later false changes nothing. The advertisement is suspended while the node's firewall or
+// qdisc blocks all ports.
+func (p *EgressPath) AdvertiseDSRSupport(rulesWork bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.isDSRReady = true
+	p.isDSRReady = p.isDSRReady || rulesWork
 	p.publishDSRSupportLocked()
 }
 

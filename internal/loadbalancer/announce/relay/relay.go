@@ -134,14 +134,20 @@ func (r *Relay) Withdraw(_ context.Context, next *model.Snapshot) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	// The dataplane may be about to repair itself, and must not get relayed connections. DetectDrift reports an error.
-	if lacksRules, _ := r.tables.lacksRules(); lacksRules {
-		r.startRepair()
-	}
-
 	r.planChanges(next)
 	r.commitChanges()
 	return nil
+}
+
+// Restore writes the rules again if another process has removed them. DetectDrift reports any error.
+func (r *Relay) Restore() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if lacksRules, _ := r.tables.lacksRules(); lacksRules {
+		r.startRepair()
+		r.commitChanges()
+	}
 }
 
 // Publish does nothing, because Withdraw has already applied all changes.
@@ -150,7 +156,7 @@ func (r *Relay) Publish(context.Context, *model.Snapshot, func(model.ServiceName
 }
 
 // DetectDrift reports whether another process has removed the relay's rules or elements, as `nft flush` does. The
-// next Withdraw restores them. That is before the dataplane's repair, whose endpoints would reset relayed connections.
+// next Withdraw restores them.
 func (r *Relay) DetectDrift(context.Context) (differs bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

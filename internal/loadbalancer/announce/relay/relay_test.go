@@ -75,7 +75,6 @@ func (l link) announcedBy(name string, node1 model.PeerState) *model.Snapshot {
 			}})
 		}
 	}), []model.Peer{{NodeName: "node1", State: node1}, {NodeName: "node2"}})
-
 }
 
 // echo serves the address on node1: each line is sent back.
@@ -308,8 +307,12 @@ func TestTheTableOfTheLastProcessIsAdoptedAndAFlushedOneRestored(t *testing.T) {
 	ask(t, c, "after the upgrade")
 
 	netnstest.Run(t, l.node2, "nft", "flush ruleset")
-	apply(t, r, l.announcedBy("node2", model.PeerHealthy))
-	ask(t, c, "after a change that does not affect the relay")
+	apply(t, r, l.announcedBy("node2", model.PeerDead))
+	ask(t, c, "after the next change")
+
+	netnstest.Run(t, l.node2, "nft", "flush ruleset")
+	r.Restore()
+	ask(t, c, "after Restore")
 }
 
 func expectDrift(t *testing.T, r *Relay, event string, want bool) {
