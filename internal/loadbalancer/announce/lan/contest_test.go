@@ -24,6 +24,7 @@ type segment struct {
 	t     *testing.T
 	world *model.Snapshot
 	addrs []netip.Addr
+	sleep func(time.Duration)
 
 	mu        sync.Mutex
 	nodes     []*station
@@ -108,45 +109,54 @@ func stationName(number int) string { return fmt.Sprint("node", number) }
 
 // newSegment returns nodes that hear each other, and have announced their addresses.
 func newSegment(t *testing.T, numNodes, numAddrs int) *segment {
-	l := &segment{t: t, announcer: map[netip.Addr][]int{}}
-	var names []string
-	for addr := vip; len(names) < numAddrs; addr = addr.Next() {
-		names = append(names, fmt.Sprint("web", len(names)))
-		l.addrs = append(l.addrs, addr)
-	}
-
-	l.world = World(vip, names...).Edit(func(e *model.Editor) {
-		for i := range numNodes {
-			e.SetNode(&model.Node{Name: stationName(i + 1), Ready: true, Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.11")}})
-		}
-	})
+	l := newEmptySegment(t, vip, numNodes, numAddrs)
+	l.sleep = synctest.Sleep
 	for i := range numNodes {
-		l.addStation(i + 1)
+		s := &station{lan: l, number: i + 1, in: make(chan packet, 1<<14), closed: make(chan struct{})}
+		l.start(s, Config{
+			Addr:          netip.MustParseAddr("192.0.2.11"),
+			OpenTransport: func(netns.NS, Link, netip.Addr) (Transport, error) { return s, nil },
+			WatchLinks: func(ctx context.Context, _ netns.NS, _ []netip.Addr, found func([]Link)) error {
+				found([]Link{{Name: "eth0", MAC: s.mac()}})
+				<-ctx.Done()
+				return nil
+			},
+		})
 	}
 
 	l.run(time.Minute)
 	return l
 }
 
-func (l *segment) addStation(number int) {
-	s := &station{lan: l, number: number, in: make(chan packet, 1<<14), closed: make(chan struct{})}
-	s.record = model.Liveness{Self: stationName(number), Corrections: map[netip.Addr]model.Correction{}}
-	s.Speaker = New(Config{
-		Node:          stationName(number),
-		Addr:          netip.MustParseAddr("192.0.2.11"),
-		Log:           slog.New(slog.DiscardHandler),
-		OpenTransport: func(netns.NS, Link, netip.Addr) (Transport, error) { return s, nil },
-		WatchLinks: func(ctx context.Context, _ netns.NS, _ []netip.Addr, found func([]Link)) error {
-			found([]Link{{Name: "eth0", MAC: s.mac()}})
-			<-ctx.Done()
-			return nil
-		},
-		Correct: func(addr netip.Addr, correction model.Correction) {
-			l.mu.Lock()
-			defer l.mu.Unlock()
-			s.record.Corrections[addr] = correction
-		},
+// newEmptySegment returns a segment with addresses from first on, whose nodes have not started.
+func newEmptySegment(t *testing.T, first netip.Addr, numNodes, numAddrs int) *segment {
+	l := &segment{t: t, announcer: map[netip.Addr][]int{}}
+	var names []string
+	for addr := first; len(names) < numAddrs; addr = addr.Next() {
+		names = append(names, fmt.Sprint("web", len(names)))
+		l.addrs = append(l.addrs, addr)
+	}
+
+	world := World(first, names...)
+	l.world = world.Edit(func(e *model.Editor) {
+		for i := range numNodes {
+			e.SetNode(&model.Node{Name: stationName(i + 1), Ready: true, Addrs: world.NodeByName("node1").Addrs})
+		}
 	})
+	return l
+}
+
+// start runs the Speaker of a node. cfg says how it reaches the LAN.
+func (l *segment) start(s *station, cfg Config) {
+	s.record = model.Liveness{Self: stationName(s.number), Corrections: map[netip.Addr]model.Correction{}}
+	cfg.Node = stationName(s.number)
+	cfg.Log = slog.New(slog.DiscardHandler)
+	cfg.Correct = func(addr netip.Addr, correction model.Correction) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		s.record.Corrections[addr] = correction
+	}
+	s.Speaker = New(cfg)
 
 	l.mu.Lock()
 	l.nodes = append(l.nodes, s)
@@ -159,7 +169,7 @@ func (l *segment) addStation(number int) {
 
 // run lets time pass, in which each node applies its record ten times a second.
 func (l *segment) run(d time.Duration) {
-	for end := time.Now().Add(d); time.Now().Before(end); synctest.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(d); time.Now().Before(end); l.sleep(100 * time.Millisecond) {
 		for _, s := range l.nodes {
 			l.mu.Lock()
 			if !s.record.InDoubt() {

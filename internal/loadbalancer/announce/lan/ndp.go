@@ -80,7 +80,7 @@ func (l *ndpLink) Probe(addr netip.Addr) error {
 	if err := l.joinGroup(group); err != nil {
 		return err
 	}
-	return l.Send(multicastMAC(group), newNDPProbe(addr))
+	return l.Send(multicastMAC(group), newNDPProbe(addr, l.MAC))
 }
 
 // joinGroup joins a multicast group; otherwise neither the interface nor a switch with MLD snooping would deliver its
@@ -161,7 +161,7 @@ const (
 const (
 	ipv6HeaderLen    = 40
 	solicitationLen  = ipv6HeaderLen + 24  // without options
-	advertisementLen = solicitationLen + 8 // with the target link-layer address option
+	advertisementLen = solicitationLen + 8 // with one option; a probe has this length too
 
 	ndpHopLimit = 255
 
@@ -170,6 +170,7 @@ const (
 
 	optSourceLinkAddr = 1
 	optTargetLinkAddr = 2
+	optNonce          = 14
 
 	flagSolicited = 1 << 6
 	flagOverride  = 1 << 5
@@ -211,6 +212,8 @@ func parseNDP(b []byte) (msg Message, ok bool) {
 	macOption := byte(optSourceLinkAddr)
 	if isAdvertisement {
 		macOption = optTargetLinkAddr
+	} else if msg.From.IsUnspecified() {
+		macOption = optNonce // see newNDPProbe
 	}
 	msg.MAC, ok = parseLinkAddrOption(b[solicitationLen:], macOption)
 	if !ok {
@@ -267,23 +270,27 @@ func newNDPAdvertisement(addr, from, to netip.Addr, mac MAC, flags byte) []byte 
 	putNDPHeader(b, typeAdvertisement, to, addr)
 	copy(b[offsetSource:offsetDestination], from.AsSlice())
 	b[offsetFlags] = flags
-
-	option := b[solicitationLen:]
-	option[0] = optTargetLinkAddr
-	option[1] = 1 // the length, in units of 8 bytes
-	copy(option[2:], mac[:])
-
-	binary.BigEndian.PutUint16(b[offsetChecksum:], icmpv6Checksum(b))
+	finishNDPPacket(b, optTargetLinkAddr, mac)
 	return b
 }
 
 // newNDPProbe builds a neighbor solicitation with an unspecified source address. It asks whether any machine has addr,
-// without claiming it.
-func newNDPProbe(addr netip.Addr) []byte {
-	b := make([]byte, solicitationLen)
+// without claiming it. A probe must not have a link-layer address option, so its nonce (RFC 7527) names the sender.
+func newNDPProbe(addr netip.Addr, mac MAC) []byte {
+	b := make([]byte, advertisementLen)
 	putNDPHeader(b, typeSolicitation, solicitedNodeGroup(addr), addr)
-	binary.BigEndian.PutUint16(b[offsetChecksum:], icmpv6Checksum(b))
+	finishNDPPacket(b, optNonce, mac)
 	return b
+}
+
+// finishNDPPacket writes the packet's only option, and its checksum.
+func finishNDPPacket(b []byte, optionType byte, mac MAC) {
+	option := b[solicitationLen:]
+	option[0] = optionType
+	option[1] = 1 // the length, in units of 8 bytes
+	copy(option[2:], mac[:])
+
+	binary.BigEndian.PutUint16(b[offsetChecksum:], icmpv6Checksum(b))
 }
 
 // putNDPHeader writes the fields that solicitations and advertisements have in common. b must span the whole packet.

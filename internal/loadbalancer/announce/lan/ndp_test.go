@@ -93,8 +93,8 @@ func TestAnAdvertisementIsAClaim(t *testing.T) {
 }
 
 func TestAProbeAsksAsNobody(t *testing.T) {
-	q, ok := parseNDP(newNDPProbe(vip6))
-	if want := (Message{Addr: vip6, From: netip.IPv6Unspecified()}); !ok || q != want {
+	q, ok := parseNDP(newNDPProbe(vip6, own))
+	if want := (Message{Addr: vip6, From: netip.IPv6Unspecified(), MAC: own}); !ok || q != want {
 		t.Errorf("read as %+v (%t), want %+v", q, ok, want)
 	}
 }
