@@ -213,10 +213,11 @@ func (a *Agent) Receive(from ID, m Message) {
 	}
 }
 
-// RecordClosedPort records an ICMP "port unreachable" from an address.
+// RecordClosedPort records an ICMP "port unreachable" from an address. It changes nothing for an agent that has never
+// answered, such as one without the key.
 func (a *Agent) RecordClosedPort(addr netip.Addr) {
 	for _, s := range a.subjects {
-		if member, _ := a.ring.Lookup(s.id); member.Addr == addr {
+		if member, _ := a.ring.Lookup(s.id); member.Addr == addr && s.state != neverHeard {
 			a.recordExit(s.id, false)
 		}
 	}

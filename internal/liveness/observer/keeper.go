@@ -149,11 +149,11 @@ func (k *keeper) revise(current *Roster, ring *Ring) *Roster {
 	return next
 }
 
-// chooseDefault changes the Default if most agents have another Profile.
+// chooseDefault changes the Default if most agents on the ring have another Profile.
 func (r *Roster) chooseDefault(ring *Ring) {
 	counts := map[Profile]int{}
-	for _, profile := range r.Exceptions {
-		if !profile.IsGuessed {
+	for name, profile := range r.Exceptions {
+		if _, onRing := ring.memberFor(name); onRing && !profile.IsGuessed {
 			counts[profile]++
 		}
 	}

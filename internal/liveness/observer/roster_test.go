@@ -69,7 +69,7 @@ func TestARestartOfAnAgentChangesNoRosterUntilItKnowsItsProfile(t *testing.T) {
 	s.wantRoster(&Roster{Default: spreadsOnEth0, Exceptions: map[string]Profile{n.agent.name: n.profile}}, 3)
 }
 
-// An agent without the key sends nothing, so the simulation treats it as dead.
+// An agent without the key sends nothing, so the simulation treats it as dead. Its port is closed.
 func TestAnAgentThatSendsNothingGetsNoDirectServerReturn(t *testing.T) {
 	for _, isFirstRoster := range []bool{false, true} {
 		s, n := newSpreadingCluster(t)
@@ -81,6 +81,8 @@ func TestAnAgentThatSendsNothingGetsNoDirectServerReturn(t *testing.T) {
 		}
 
 		n.dead = true
+		s.run(Interval)
+		s.closePort(n)
 		s.run(confirmTimeout + 2*time.Second)
 		guessed := map[string]Profile{n.agent.name: {Interfaces: "eth0", IsGuessed: true}}
 		s.wantRoster(&Roster{Default: spreadsOnEth0, Exceptions: guessed, IsProvisional: isFirstRoster}, 3)
@@ -92,6 +94,20 @@ func TestAnAgentThatSendsNothingGetsNoDirectServerReturn(t *testing.T) {
 		s.run(time.Minute)
 		s.wantRoster(&Roster{Default: spreadsOnEth0}, 4)
 	}
+}
+
+func TestTheRosterRestsIfTwoProfilesAreEquallyCommon(t *testing.T) {
+	s, _ := newQuietCluster(t)
+	for _, n := range s.nodes[:len(s.nodes)/2] {
+		n.profile = spreadsOnEth0
+	}
+	s.run(time.Minute)
+
+	s.setReady(s.nodes[len(s.nodes)-1], false)
+	s.run(5 * time.Second)
+	roster, writes := s.roster, s.rosterWrites
+	s.run(time.Minute)
+	s.wantRoster(roster, writes)
 }
 
 func TestBrokenLinksToObserversChangeNoRoster(t *testing.T) {
