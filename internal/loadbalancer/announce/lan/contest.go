@@ -207,7 +207,9 @@ func (s *Speaker) handleContestMessage(link *activeLink, msg Message, now time.T
 func (s *Speaker) giveUp(addr netip.Addr, c *contest, reason string) {
 	if s.holds(addr) {
 		s.cfg.Log.Info("stopped announcing a load balancer address", "address", addr, "reason", reason)
-		s.pendingAddrs[addr] = true // the plan still gives it to this node
+		// The plan still gives the address to this node, and may not change again.
+		s.pendingAddrs[addr] = true
+		c.isProgrammed = true
 	}
 
 	delete(s.addrs, addr)

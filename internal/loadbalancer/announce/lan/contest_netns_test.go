@@ -57,6 +57,23 @@ func TestNodesInDoubtFollowARealLANThatSplitsAndHeals(t *testing.T) {
 
 			wire.Plug("node1")
 			l.awaitOneAnnouncerAmong(l.nodes...)
+
+			// The network restarts on the last node, while it is alone and elected for all addresses.
+			last := l.nodes[0]
+			wire.Unplug("node1")
+			l.mu.Lock()
+			for _, s := range l.nodes[1:] {
+				last.record.Peers = append(last.record.Peers, model.Peer{NodeName: stationName(s.number), State: model.PeerDead})
+			}
+			l.mu.Unlock()
+			l.awaitOneAnnouncerAmong(last)
+			l.run(time.Second)
+
+			netnstest.Shell(t, last.cfg.Netns, "sysctl -qw net.ipv6.conf.eth0.keep_addr_on_down=1", "ip link set eth0 down")
+			poll.Until(t, "no address is announced", func() bool { return !slices.ContainsFunc(l.addrs, last.IsAnnounced) })
+			l.run(time.Second)
+			netnstest.Shell(t, last.cfg.Netns, "ip link set eth0 up")
+			l.awaitOneAnnouncerAmong(last)
 		})
 	}
 }

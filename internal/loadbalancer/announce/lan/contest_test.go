@@ -52,6 +52,8 @@ type station struct {
 	// segment.mu guards these.
 	part   int // packets only reach the nodes in the same part
 	record model.Liveness
+
+	applied model.Liveness
 }
 
 func (s *station) mac() MAC { return MAC{2, 0, 0, 0, 0, byte(s.number)} }
@@ -155,6 +157,9 @@ func (l *segment) start(s *station, cfg Config) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		s.record.Corrections[addr] = correction
+		if correction == 0 {
+			delete(s.record.Corrections, addr)
+		}
 	}
 	s.Speaker = New(cfg)
 
@@ -167,7 +172,7 @@ func (l *segment) start(s *station, cfg Config) {
 	running.Go(func() { _ = s.Run(l.t.Context()) })
 }
 
-// run lets time pass, in which each node applies its record ten times a second.
+// run lets time pass. Each node looks at its record ten times a second, and applies it if it has changed.
 func (l *segment) run(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); l.sleep(100 * time.Millisecond) {
 		for _, s := range l.nodes {
@@ -179,7 +184,10 @@ func (l *segment) run(d time.Duration) {
 			record.Corrections = maps.Clone(record.Corrections)
 			l.mu.Unlock()
 
-			Apply(l.t, s.Speaker, livenesstest.With(l.world, record), Nobody)
+			if !record.Equal(s.applied) {
+				s.applied = record
+				Apply(l.t, s.Speaker, livenesstest.With(l.world, record), Nobody)
+			}
 		}
 	}
 }
