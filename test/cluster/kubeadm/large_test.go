@@ -66,8 +66,9 @@ func TestLargeCluster(t *testing.T) {
 	blocked := c.Nodes[slices.IndexFunc(c.Nodes, func(n *Machine) bool { return n != announcer })]
 	blocked.Run(t, "nft", "table ip cut { chain c { type filter hook output priority 0; udp dport 10262 drop; }; }")
 	admin.expect("status -v", unhealthy, "no heartbeats from "+blocked.Name+" reach most of its observers")
-	time.Sleep(time.Minute) // observers give up on a Ready node after 90 s
-	admin.expect("status -v", unhealthy, "failover waits for Kubernetes, because .*: "+blocked.Name+"$")
+	admin.expect("status -v", unhealthy, "heartbeats fail between "+blocked.Name+" .* open UDP port 10262")
+	c.Outside.Eventually(t, "sh", "-c", strings.Join(c.kubectl("get", "leases/minato-nodes", namespace, "--output=yaml"), " ")+
+		" | grep expired") // after 90 s, because the Node is still Ready
 	blocked.Run(t, "nft", "delete table ip cut")
 	c.Outside.Eventually(t, "sh", "-c", "! "+strings.Join(admin.line("status -v"), " ")+" | grep -E 'failover|observers'")
 
