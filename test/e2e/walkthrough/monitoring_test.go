@@ -71,9 +71,9 @@ func TestPrometheusAlertsOnFailingTrafficAndAnswersEveryPanel(t *testing.T) {
 	}
 
 	variables := strings.NewReplacer("$node", ".*", "$__rate_interval", "5m")
-	for _, query := range dashboardQueries(t) {
+	for i, query := range dashboardQueries(t) {
 		if strings.Contains(query, "programming_duration") { // a rate needs a change after the first scrape
-			w.Kubectl(t, "rollout", "restart", "deployment/web")
+			w.Kubectl(t, "set", "env", "deployment/web", fmt.Sprint("PANEL=", i))
 		}
 		await(variables.Replace(query))
 	}
