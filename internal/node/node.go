@@ -239,6 +239,10 @@ func (n *Node) openDataplane() (err error) {
 		return err
 	}
 
+	if err := n.dataplane.HoldNATHooks(); err != nil {
+		return err
+	}
+
 	// Services that the node serves itself, such as DNS, get no rules.
 	n.dataplane.SetExcluded(slices.Collect(maps.Keys(n.cfg.ExcludedServices))...)
 	n.addComponent("flows", n.dataplane.Run)

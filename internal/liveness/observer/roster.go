@@ -18,8 +18,8 @@ type Profile struct {
 	IsGuessed bool `json:"guessed,omitempty"`
 }
 
-// Roster holds the Profiles of all agents. It exists only after every ready agent has sent a Hello, or has turned out to
-// be unreachable. It is immutable.
+// Roster holds the Profiles of all agents. It exists only after every ready agent has sent a Hello, or has turned out
+// to be unreachable. It is immutable.
 //
 // Most agents are alike, so a Roster stays small and seldom changes. An agent that it describes wrongly sends a Hello.
 type Roster struct {

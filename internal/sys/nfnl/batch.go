@@ -100,8 +100,13 @@ func nameAttrType(op uint16, i int) uint16 {
 
 // AddTable creates a table. An existing table stays as it is.
 func (b *Batch) AddTable(t Table) {
+	var flags attrs
+	if t.Owned {
+		const flagOwner uint32 = 2 // NFT_TABLE_F_OWNER
+		flags = u32(unix.NFTA_TABLE_FLAGS, flagOwner)
+	}
 	b.addMessage(unix.NFT_MSG_NEWTABLE, unix.NLM_F_CREATE, t.Family, []string{t.Name},
-		commentAttr(attrTableUserdata, t.Comment))
+		commentAttr(attrTableUserdata, t.Comment), flags)
 }
 
 // DeleteTable deletes a table with all its contents. The table must exist.

@@ -75,6 +75,9 @@ type Table struct {
 	Name    string
 	Comment string
 	Dormant bool // the table is disabled; set only when read from the kernel
+	// Owned binds the table to the socket that creates it, which alone can change it. The table survives a flush of the
+	// ruleset, and ends with the socket. The field is not read back from the kernel.
+	Owned bool
 }
 
 // Hook is a point in the packet path where a base chain can be attached.

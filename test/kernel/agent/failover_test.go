@@ -4,14 +4,19 @@ package agent_test
 
 import (
 	"fmt"
+	"io"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"minato/internal/model"
+	"minato/test/kit/fakeapi"
 	"minato/test/kit/netnstest"
+	"minato/test/kit/poll"
 )
 
 const limit = model.MaxSmallClusterNodes
@@ -113,4 +118,42 @@ func TestDirectServerReturnSurvivesAReloadOfEachFirewall(t *testing.T) {
 		time.Sleep(2 * time.Second)
 	}
 	held.End("nft flush ruleset", "")
+}
+
+// The server keeps sending while the node has no rules. The node masquerades this connection.
+func TestADownloadSurvivesAReloadOfTheFirewall(t *testing.T) {
+	c := newFailoverCluster(t, 1, 1)
+	done := make(chan struct{})
+	fakeapi.Serve(t, c.lan.NS, lanAddr(1)+":8081", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		for {
+			fmt.Fprintln(w, "more")
+			w.(http.Flusher).Flush()
+			select {
+			case <-done:
+				return
+			case <-time.After(10 * time.Millisecond):
+			}
+		}
+	}))
+	end := sync.OnceFunc(func() { close(done) })
+	defer end()
+
+	c.api.Set(c.newBalancer("files", 250), fakeapi.EndpointSlice("files", 8081, lanAddr(1)))
+	client := http.Client{Transport: &http.Transport{DialContext: c.client.NS.DialContext}, Timeout: poll.Timeout}
+	c.awaitAnnouncers()
+	response, err := client.Get("http://" + lanAddr(250))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+
+	for range 3 {
+		netnstest.Shell(t, c.nodes[0].node, "nft flush ruleset")
+		c.awaitPods(1)
+	}
+
+	end()
+	if _, err := io.Copy(io.Discard, response.Body); err != nil {
+		t.Errorf("the download has failed: %v", err)
+	}
 }

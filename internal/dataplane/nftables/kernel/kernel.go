@@ -20,6 +20,7 @@
 //	shared.go      offers commits and lookups to other parts of this process
 //	failclosed.go  closes frontends whose source ranges cannot be programmed
 //	observe.go     reads and repairs the tables
+//	hooks.go       keeps open connections through a flush of the ruleset
 //	diff.go        compares the tables with the programmed state
 //	live.go        reads single elements
 //	lookup.go      finds out where a connection goes
