@@ -386,7 +386,8 @@ func TestAUDPClientLeavesASilentNode(t *testing.T) {
 	w.publish(func() { w.apply(w.service("quic", 1, nil, remoteBackend[0], nextBackend[0])) })
 	silent := time.Now()
 	w.publish(func() {
-		w.snap = w.snap.WithDeadNodes([]string{"node2"}, model.EmptySnapshot())
+		dead := model.Peer{NodeName: "node2", State: model.PeerDead, FailedAt: silent}
+		w.snap = w.snap.WithLiveness(model.Liveness{Peers: []model.Peer{dead}}, model.EmptySnapshot())
 		w.programmed()
 	})
 	w.await("the next backend answers", func() bool { return answers("next") })
