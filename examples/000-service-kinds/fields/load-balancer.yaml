@@ -9,7 +9,7 @@ spec:
   loadBalancerIP: 172.30.0.222
   loadBalancerSourceRanges: [172.30.0.0/24]
   externalTrafficPolicy: Local
-  healthCheckNodePort: 32222
+  healthCheckNodePort: 30022
   selector: {app: nginx}
   ports:
     - port: 80

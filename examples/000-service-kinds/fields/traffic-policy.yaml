@@ -9,4 +9,4 @@ spec:
   selector: {app: nginx}
   ports:
     - port: 80
-      nodePort: 30090
+      nodePort: 30070

@@ -111,7 +111,7 @@ func (f fields) local(t *testing.T) {
 	for _, p := range all {
 		addr := f.w.Kubectl(t, "get", "node", p.Node, "-o", "jsonpath={.status.addresses[0].address}")
 		on := slices.DeleteFunc(slices.Clone(all), func(q pod) bool { return q.Node != p.Node })
-		wantAll(t, on, func() world.Result { return f.w.OnLAN("curl", "-s", "-m", "3", world.At(addr, 30090)+"/who") })
+		wantAll(t, on, func() world.Result { return f.w.OnLAN("curl", "-s", "-m", "3", world.At(addr, 30070)+"/who") })
 		poll.OKWithin(t, netTime, func() error {
 			if log := f.w.Kubectl(t, "logs", p.Name); !regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(host) +
 				` - `).MatchString(log) {
@@ -172,7 +172,7 @@ func (f fields) wantHealth(t *testing.T, all []pod) {
 			`{"service":{"namespace":"default","name":"balanced"},"localEndpoints":%d,"serviceProxyHealthy":true}%d`,
 			local[node], code)
 		poll.OKWithin(t, netTime, func() error {
-			r := f.w.OnLAN("curl", "-s", "-m", "3", "-w", "%{http_code}", fmt.Sprintf("http://172.30.0.%d:32222/", 11+i))
+			r := f.w.OnLAN("curl", "-s", "-m", "3", "-w", "%{http_code}", fmt.Sprintf("http://172.30.0.%d:30022/", 11+i))
 			if got := strings.Join(strings.Fields(r.Stdout), ""); got != want {
 				return fmt.Errorf("%s: got %q (%v), want %q", node, got, r.Err, want)
 			}

@@ -38,7 +38,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata: {name: web}
-spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 80, nodePort: 32080}]}
+spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 80, nodePort: 30060}]}
 END`
 
 // What becomes of a Service when a node goes, in each way in which it can, and when it is back.
@@ -117,7 +117,7 @@ func (f failing) serves(t *testing.T, nodes ...string) {
 	})
 	addresses := []string{world.At(f.addr, 80)}
 	for _, n := range nodes {
-		addresses = append(addresses, world.At(f.address(n), 32080))
+		addresses = append(addresses, world.At(f.address(n), 30060))
 	}
 	clusterIP := f.w.Kubectl(t, "get", "service", "web", "-o", "jsonpath={.spec.clusterIP}")
 	// A node that is just gone is still chosen until every node has applied its going.
@@ -238,7 +238,7 @@ func (f failing) leftOut(t *testing.T) {
 	var running sync.WaitGroup
 	stop := make(chan struct{})
 	for addr, client := range map[string]netns.NS{
-		world.At(clusterIP, 80): f.w.NodeNetns(other), world.At(f.address(other), 32080): f.w.Host,
+		world.At(clusterIP, 80): f.w.NodeNetns(other), world.At(f.address(other), 30060): f.w.Host,
 	} {
 		connect := func() {
 			a := attempt{at: time.Now()}
