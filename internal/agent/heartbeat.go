@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"time"
 
 	"minato/internal/apply"
 	"minato/internal/inspect/report"
@@ -75,7 +74,11 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	a.Run("silent nodes", publisher.Run)
 	a.Run("verdicts", verdicts.Run)
 	a.Run("peers", view.Run)
-	a.Run("blocked heartbeats", func(ctx context.Context) error { return a.reportBlockedHeartbeats(ctx, view) })
+	a.Run("blocked heartbeats", func(ctx context.Context) error {
+		return view.WatchDoubt(ctx, func() {
+			a.api.RecordNodeWarning(self.Name, report.DoubtReason, report.DoubtWarning(self.Name))
+		})
+	})
 	if a.Components.LoadBalancer {
 		// The other agents would move this node's addresses away if its first heartbeat listed no interfaces. The watch
 		// reports any error.
@@ -113,35 +116,5 @@ func (a *agent) awaitClusterSynced(ctx context.Context) {
 			return
 		case <-changed:
 		}
-	}
-}
-
-// blockedHeartbeatsDelay is how long an agent must be in doubt before it records an Event. A returning agent is in
-// doubt for three seconds.
-const blockedHeartbeatsDelay = 5 * time.Second
-
-// reportBlockedHeartbeats records an Event about the Node each time that the agent has been in doubt for a while.
-func (a *agent) reportBlockedHeartbeats(ctx context.Context, view *source.NodeView) error {
-	changed, cancel := view.Subscribe()
-	defer cancel()
-
-	var due <-chan time.Time
-	wasInDoubt := false
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-due:
-			a.api.RecordNodeWarning(a.NodeName, "HeartbeatsFail", report.DoubtWarning(a.NodeName))
-		case <-changed:
-		}
-
-		inDoubt := view.Current().Liveness.InDoubt()
-		if !inDoubt {
-			due = nil
-		} else if !wasInDoubt {
-			due = time.After(blockedHeartbeatsDelay)
-		}
-		wasInDoubt = inDoubt
 	}
 }

@@ -27,7 +27,7 @@ type Standing uint8
 // The standings of an agent.
 const (
 	InMajority Standing = iota
-	Tied                // the agent hears exactly half of the agents, so the other half may be alive too
+	Tied                // the agent takes half of the agents or more for dead, and they may think the same
 	CutOff              // the agent has lost contact with most others, so their silence proves nothing
 )
 

@@ -163,6 +163,7 @@ func (r *runner) startServices(api statuswriter.API) error {
 	r.fleet.Start(r.Run)
 	for _, n := range r.fleet.Nodes {
 		n.Services.Start(r.withNodeName(n, r.Run), r.withNodeName(n, r.Serve))
+		r.Run("heartbeats of "+n.Name, func(ctx context.Context) error { return n.ReportDoubt(ctx, api.RecordNodeWarning) })
 	}
 
 	r.Run("events about Services", events.Run)

@@ -3,6 +3,7 @@ package source
 import (
 	"context"
 	"sync"
+	"time"
 
 	"minato/internal/model"
 )
@@ -121,4 +122,33 @@ func (v *NodeView) IsFrozen() bool {
 // Subscribe is like Builder.Subscribe, but reports changes of this view.
 func (v *NodeView) Subscribe() (changed <-chan struct{}, cancel func()) {
 	return v.subscribers.subscribe(v)
+}
+
+// LastingDoubt is longer than the three seconds for which a returning agent is in doubt.
+const LastingDoubt = 5 * time.Second
+
+// WatchDoubt calls report each time that the agent has been in doubt for a while. It returns nil when ctx is canceled.
+func (v *NodeView) WatchDoubt(ctx context.Context, report func()) error {
+	changed, cancel := v.Subscribe()
+	defer cancel()
+
+	var due <-chan time.Time
+	wasInDoubt := false
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-due:
+			report()
+		case <-changed:
+		}
+
+		inDoubt := v.Current().Liveness.InDoubt()
+		if !inDoubt {
+			due = nil
+		} else if !wasInDoubt {
+			due = time.After(LastingDoubt)
+		}
+		wasInDoubt = inDoubt
+	}
 }

@@ -111,6 +111,9 @@ func (p *Pod) Liveness(node string) model.Liveness {
 	return record
 }
 
+// DoubtReason is the reason of the Event that has a DoubtWarning.
+const DoubtReason = "HeartbeatsFail"
+
 // DoubtWarning says that the agents on some nodes are in doubt, and what to check.
 func DoubtWarning(nodes string) string {
 	return fmt.Sprintf("heartbeats fail between %s and half of the other agents or more, so ARP and NDP decide who "+

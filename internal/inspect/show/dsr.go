@@ -42,7 +42,7 @@ func dsrPorts(a *announce.Announcement, w World) (ports []DSRPort) {
 func writeDSRPorts(w io.Writer, rows []Announcement) error {
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	// The header is printed together with the first row, so that an empty table prints nothing.
-	header := "\nDIRECT SERVER RETURN\tSERVICE\tENTRY NODE\tSHARES\tOTHER NODES\n"
+	header := "\nDIRECT SERVER RETURN\tSERVICE\tSEEN FROM\tSHARES\tOTHER NODES\n"
 	for _, a := range rows {
 		for _, p := range a.DSR {
 			shares := strings.Join(model.Strings(p.Shares), ", ")

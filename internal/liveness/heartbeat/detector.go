@@ -226,10 +226,16 @@ func (d *detector) countPeers(now time.Time, members map[string]Member) peerCoun
 }
 
 func (d *detector) standing(counts peerCounts) model.Standing {
+	// The tie-breaker does not count here, because agents that cannot hear each other may all hear it.
+	heardAgents := counts.alive
+	if d.tieBreakerName != "" && counts.winsTie {
+		heardAgents--
+	}
+
 	switch {
 	case d.isCutOff:
 		return model.CutOff
-	case d.tieBreakerName == "" && counts.alive <= counts.missing+counts.stopped:
+	case heardAgents <= counts.missing+counts.stopped:
 		return model.Tied
 	}
 	return model.InMajority

@@ -101,14 +101,14 @@ func TestOfTwoHalvesTheOneWithTheWitnessGoesOn(t *testing.T) {
 	with, without := begin(t, "lan", "a", "b"), begin(t, "lan", "a", "b")
 	with.pass(time.Second, "lan", "a", "b")
 	without.pass(time.Second, "lan", "a", "b")
-	with.are(with.pass(time.Second, "lan"), "a=silent b=silent me=fit")
+	with.are(with.pass(time.Second, "lan"), "a=silent b=silent me=fit tied")
 	without.are(without.pass(time.Second, "a"), "a=fit b=fit? me=fit cut")
 }
 
 func TestOfTwoNodesTheLivingOneGoesOnThanksToTheWitness(t *testing.T) {
 	s := begin(t, "lan", "a")
 	s.pass(time.Second, "lan", "a")
-	s.are(s.pass(time.Second, "lan"), "a=silent me=fit")
+	s.are(s.pass(time.Second, "lan"), "a=silent me=fit tied")
 }
 
 func TestWithoutAWitnessHalfIsATie(t *testing.T) {
@@ -133,8 +133,8 @@ func TestANodeThatStaysReadyHasOnlyLostItsAgent(t *testing.T) {
 	s := begin(t, "lan", "a", "b")
 	s.pass(time.Second, "lan", "a", "b")
 	s.members[1].KnownDown = true
-	s.are(s.pass(nodeNotReadyDeadline, "lan"), "a=silent b=silent me=fit")
-	s.are(s.pass(heartbeatInterval, "lan"), "a=stopped b=silent me=fit")
+	s.are(s.pass(nodeNotReadyDeadline, "lan"), "a=silent b=silent me=fit tied")
+	s.are(s.pass(heartbeatInterval, "lan"), "a=stopped b=silent me=fit tied")
 	s.are(s.pass(heartbeatInterval, "lan", "a"), "a=fit b=silent me=fit")
 }
 

@@ -7,7 +7,9 @@ import (
 	"strings"
 	"time"
 
+	"minato/internal/inspect/report"
 	"minato/internal/model"
+	"minato/internal/source"
 	"minato/internal/sys/busy"
 	"minato/internal/sys/controlsocket"
 	"minato/internal/sys/wake"
@@ -203,6 +205,7 @@ func (n *Node) setCondition(c condition) (before condition) {
 
 	before = n.condition
 	n.condition = c
+	n.conditionSetAt = time.Now()
 	// After a pause, apply no updates until heartbeats arrive, because other nodes may have taken over this node's IPs.
 	n.isResumingFromPause = before == conditionPaused && n.Heartbeat != nil
 	n.Services.SetMuted(c == conditionPaused)
@@ -230,6 +233,26 @@ func (n *Node) Condition() string {
 	return string(n.condition)
 }
 
+// ReportDoubt calls warn when the node has lost the heartbeats of the others, unless a command has caused its failure.
+// It returns nil when ctx is canceled.
+func (n *Node) ReportDoubt(ctx context.Context, warn func(node, reason, text string)) error {
+	return n.View.WatchDoubt(ctx, func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+
+		if n.condition == conditionRunning && time.Since(n.conditionSetAt) > source.LastingDoubt {
+			n.hasReportedDoubt = true
+			warn(n.Name, report.DoubtReason, report.DoubtWarning(n.Name))
+		}
+	})
+}
+
+func (n *Node) isInReportedDoubt() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.hasReportedDoubt
+}
+
 // DescribeConditions returns one line of text for each node in an abnormal state.
 func (f *Fleet) DescribeConditions() string {
 	var b strings.Builder
@@ -239,7 +262,10 @@ func (f *Fleet) DescribeConditions() string {
 		case n.currentCondition() != conditionRunning:
 			fmt.Fprintf(&b, "\n%s: %s; it receives no updates until `minato node start %s`", n.Name, text, n.Name)
 		case text != "":
-			fmt.Fprintf(&b, "\n%s: %s; it cannot reach the host, and receives no updates", n.Name, text)
+			fmt.Fprintf(&b, "\n%s: %s; it cannot reach the host at UDP port %d, and receives no updates",
+				n.Name, text, model.HeartbeatPort)
+		case n.isInReportedDoubt():
+			fmt.Fprintf(&b, "\n%s", report.DoubtWarning(n.Name))
 		}
 	}
 	if b.Len() > 0 {

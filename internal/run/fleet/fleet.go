@@ -15,6 +15,7 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
+	"time"
 
 	"minato/internal/apply"
 	"minato/internal/apply/status"
@@ -64,6 +65,8 @@ type Node struct {
 
 	mu                  sync.Mutex // guards the fields below
 	condition           condition
+	conditionSetAt      time.Time
+	hasReportedDoubt    bool // ReportDoubt has warned, and the doubt has not ended
 	isHostUnreachable   bool // no heartbeats come from the host
 	isResumingFromPause bool // the agent was paused, and has received no heartbeats since
 }
@@ -153,6 +156,7 @@ func (n *Node) setMembership(m heartbeat.Membership) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.View.SetLiveness(m.Liveness)
+	n.hasReportedDoubt = n.hasReportedDoubt && m.InDoubt()
 	n.isHostUnreachable = !m.TieBreakerReachable
 	n.isResumingFromPause = false
 	n.updateConnectivity()

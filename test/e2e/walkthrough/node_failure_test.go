@@ -58,6 +58,7 @@ func TestNodesFail(t *testing.T) {
 	t.Run("Stopped", func(t *testing.T) { f.fails(t, "stop", "stopped") })
 	t.Run("CutOff", f.partition)
 	t.Run("AgentPaused", f.pause)
+	t.Run("HeartbeatsBlocked", f.blockHeartbeats)
 }
 
 type failing struct {
@@ -307,4 +308,39 @@ func (f failing) pause(t *testing.T) {
 	f.serves(t, "node1", "node2", "node3")
 	f.verb(t, "start", f.node)
 	f.recovers(t)
+}
+
+// blockHeartbeats leaves each node with only the host's heartbeats.
+func (f failing) blockHeartbeats(t *testing.T) {
+	nodes := []string{"node1", "node2", "node3"}
+	nft := func(node, command string) {
+		if r := f.w.OnNode(node, "nft", command); r.Err != nil {
+			t.Fatalf("%v\n%s", r.Err, r.Output())
+		}
+	}
+
+	start := time.Now().Add(3 * time.Second).Unix()
+	peers := strings.Join([]string{f.address(nodes[0]), f.address(nodes[1]), f.address(nodes[2])}, ", ")
+	for _, node := range nodes {
+		nft(node, fmt.Sprintf("table inet firewall { chain in { type filter hook input priority 0; "+
+			"meta time >= %d %s saddr { %s } udp dport 10262 drop; }; }", start, world.Default().Table, peers))
+	}
+
+	poll.Until(t, "each node has an Event", func() bool {
+		events := f.w.Kubectl(t, "get", "events", "--field-selector=reason=HeartbeatsFail")
+		return !slices.ContainsFunc(nodes, func(node string) bool { return !strings.Contains(events, "node/"+node) })
+	})
+	wantText(t, f.w.Verb("status").Stdout, "open UDP port 10262")
+	for _, node := range nodes {
+		view := f.w.Verb("show", "announcements", "--node", node).Stdout
+		announces := regexp.MustCompile(regexp.QuoteMeta(f.addr) + `\s+` + node).MatchString(view)
+		if announces != (node == f.node) {
+			t.Errorf("only %s should announce, but %s has:\n%s", f.node, node, view)
+		}
+	}
+
+	for _, node := range nodes {
+		nft(node, "delete table inet firewall")
+	}
+	f.serves(t, nodes...)
 }
