@@ -79,10 +79,13 @@ func (c *Cluster) expectExposed(t *testing.T) {
 // announcerOf returns the node to which clients send packets for a load balancer's address.
 func (c *Cluster) announcerOf(t *testing.T, address string) *Machine {
 	t.Helper()
-	neighbour := strings.Fields(c.Outside.Run(t, "ip", "neigh", "show", address))
+
+	// The kernel forgets an entry that is not used for a minute. A datagram makes it ask again.
+	const lookUp = "echo >/dev/udp/$0/9; ip neigh show $0 | grep lladdr"
+	neighbour := strings.Fields(c.Outside.Eventually(t, "bash", "-c", lookUp, address))
 	at := slices.Index(neighbour, "lladdr") + 1
 	i := slices.IndexFunc(c.Nodes, func(n *Machine) bool {
-		return at > 0 && strings.Contains(n.Run(t, "ip", "link", "show", "eth0"), neighbour[at])
+		return strings.Contains(n.Run(t, "ip", "link", "show", "eth0"), neighbour[at])
 	})
 	if i < 0 {
 		t.Fatalf("no node has the address: %s", neighbour)
