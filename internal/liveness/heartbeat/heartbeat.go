@@ -337,18 +337,23 @@ func (h *Heartbeat) runRound(conn *net.UDPConn, sender packetSender) {
 // heartbeats.
 func (h *Heartbeat) sendHeartbeat(sender packetSender, to netip.Addr, receiverSessionID uint64) {
 	h.mu.Lock()
+	msg := h.nextMessage(receiverSessionID)
+	msg.encodedLinks = h.sentLinks.encoded
+	h.mu.Unlock()
+
+	sendPacket(sender, msg.marshalSigned(h.signer), to)
+}
+
+// nextMessage returns a message without content, and with the next number. The caller must hold h.mu.
+func (h *Heartbeat) nextMessage(receiverSessionID uint64) message {
 	h.lastSentSequence++
-	msg := message{
+	return message{
 		state:             h.detector.ownState,
 		senderSessionID:   h.sessionID,
 		receiverSessionID: receiverSessionID,
 		sequenceNumber:    h.lastSentSequence,
 		senderName:        h.cfg.Self.Name,
-		encodedLinks:      h.sentLinks.encoded,
 	}
-	h.mu.Unlock()
-
-	sendPacket(sender, msg.marshalSigned(h.signer), to)
 }
 
 func sendPacket(sender packetSender, packet []byte, to netip.Addr) {

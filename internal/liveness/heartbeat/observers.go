@@ -198,15 +198,8 @@ func (o *observation) receive(msg message, from netip.Addr) {
 
 // sendToObserver sends a message of package observer. The caller must hold h.mu, so the socket must not block.
 func (h *Heartbeat) sendToObserver(sender packetSender, to netip.Addr, receiverSessionID uint64, m observer.Message) {
-	h.lastSentSequence++
-	msg := message{
-		state:             h.detector.ownState,
-		senderSessionID:   h.sessionID,
-		receiverSessionID: receiverSessionID,
-		sequenceNumber:    h.lastSentSequence,
-		senderName:        h.cfg.Self.Name,
-		observer:          m,
-	}
+	msg := h.nextMessage(receiverSessionID)
+	msg.observer = m
 	sendPacket(withoutBlocking(sender), msg.marshalSigned(h.signer), to)
 }
 
